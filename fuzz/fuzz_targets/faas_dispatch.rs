@@ -5,16 +5,16 @@
 #[path = "../../runtime/wire/tests/wire/pieces.rs"]
 mod pieces;
 
-use faas::dispatch::protocol::{self, AnyFrame, Frame, HEADER, ReportFrame, TaskFrame};
+use faas::protocol::{self, Frame, HEADER, ReportFrame, TaskFrame};
 use libfuzzer_sys::fuzz_target;
 use wire::Outcome;
 
 fn read(bytes: &[u8]) -> Outcome<String, String> {
-    let read = protocol::read_any_frame(bytes);
+    let read = protocol::read_frame(bytes);
     match &read {
-        Outcome::Done { value: AnyFrame::Base(value), used } => check_round_trip(value, &bytes[..*used]),
+        Outcome::Done { value, used } => check_round_trip(value, &bytes[..*used]),
         Outcome::Partial { need } => assert!(*need <= HEADER + protocol::BODY_MAX),
-        Outcome::Done { .. } | Outcome::Fault(_) => {}
+        Outcome::Fault(_) => {}
     }
     pieces::text(read)
 }

@@ -15,6 +15,8 @@ from support.timeouts import WAIT_SECONDS_MAX
 
 OPENING = b"RWFW" + struct.pack("<HH", 1, 0)
 REGISTRATION, REQUEST_TASK, NEW_TASK, NO_TASK, RESULT_READY, ACK, HEARTBEAT, CANCEL = range(1, 9)
+PART, HELD, JOIN, RESUMED, LIVE_OUTPUT = 9, 11, 12, 13, 16
+HAS_MORE = 0x80
 COMPLETED, FAILED, RETURNED = 0, 1, 2
 RAISED, FUNCTION, ARGUMENTS, RESULT, TIMED_OUT, DIED, CANCELLED, OUTPUT = range(1, 9)
 NO_ROOM, LEAVING, NEEDS_FUNCTION, SLOT_LOST = range(1, 5)
@@ -43,6 +45,7 @@ class Reader:
 class Report:
     def __init__(self, reader):
         self.task, self.attempt, self.started_us, self.ran_us, self.outcome = reader.take("16sIQQB")
+        has_more, self.outcome = self.outcome & HAS_MORE, self.outcome & ~HAS_MORE
         self.kind, self.words, self.result = 0, "", b""
         if self.outcome == COMPLETED:
             self.result = reader.bytes()
@@ -51,6 +54,8 @@ class Report:
         else:
             self.kind, self.words = reader.take("B"), reader.text()
         self.printed = reader.bytes()
+        if has_more:
+            self.traceback, self.data = reader.bytes(), reader.run(32 * reader.take("H"))
 
     def value(self):
         assert self.outcome == COMPLETED, (self.outcome, self.kind, self.words)
@@ -95,7 +100,7 @@ class Connection:
         conn.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.asked, self.beats, self.acks = 0, [], True
         self.reports = []
-        self.known = {}
+        self.known, self.parts = {}, bytearray()
         conn.settimeout(WAIT_SECONDS_MAX)
         while len(self.held) < len(OPENING):
             self.held += self.receive()
@@ -109,7 +114,7 @@ class Connection:
         self.jails, self.remarks = reader.take("H"), reader.text()
         conn.sendall(OPENING)
         self.session = os.urandom(8)
-        self.say(ACK, struct.pack("<BI", 0, heartbeat_ms) + self.session)
+        self.say(ACK, struct.pack("<BI8sH", 3, heartbeat_ms, self.session, 4))
 
     def receive(self):
         more = self.conn.recv(1 << 20)
@@ -136,8 +141,17 @@ class Connection:
     def hear(self):
         """Takes one frame in; reports are acknowledged at once, unless `acks` is off."""
         kind, body = self.frame()
+        if kind == PART:
+            self.parts += body
+            length, kind = struct.unpack_from("<IB", self.parts)
+            if len(self.parts) < 8 + length:
+                return
+            body, self.parts = bytes(self.parts[8:]), bytearray()
         reader = Reader(body)
-        if kind == REQUEST_TASK:
+        if kind == HELD:
+            while reader.at < len(body):
+                self.say(RESUMED, reader.run(20) + b"\0")
+        elif kind == REQUEST_TASK:
             self.asked += reader.take("I")
         elif kind == HEARTBEAT:
             self.beats.append(reader.take("IIB"))
@@ -151,7 +165,7 @@ class Connection:
                 taken += struct.pack("<16sI", report.task, report.attempt)
             if self.acks:
                 self.say(ACK, b"\x02" + taken)
-        else:
+        elif kind not in (JOIN, LIVE_OUTPUT):
             raise AssertionError(f"a worker does not say {kind}")
 
     def give(self, *tasks, code=None, timeout_s=60, attempt=1):

@@ -65,7 +65,7 @@ def test_a_worker_that_names_the_queue_celery_takes_its_tasks(tmp_path, option):
     task = site.imported().describe.options(queue="celery")
     assert ended(task.delay()).successful()
     task = task.options()
-    task._settings["queue"] = "celery"  # Older clients send the name.
+    task._settings["queue"] = "celery"  # A stored function may have the name.
     assert ended(task.delay()).successful()
 
 

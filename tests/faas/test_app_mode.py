@@ -211,9 +211,15 @@ def test_a_worker_leaves_an_older_service(own_site):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         worker = own_site.worker(address=f"127.0.0.1:{listener.getsockname()[1]}")
         with listener.accept()[0] as connection:
-            welcome = struct.pack("<BIQH", 3, 1000, 1, 4)  # An ACK frame that chooses protocol version 4.
+            welcome = struct.pack("<BIQH", 3, 1000, 1, 5)  # An ACK frame that chooses protocol version 5.
             connection.sendall(b"RWFW\1\0\0\0" + struct.pack("<II", len(welcome), 6) + welcome)
-            until(lambda: "too old for --app" in worker.logged(), "the worker to leave")
+            until(lambda: "the service is older than release 0.1.6" in worker.logged(), "the worker to leave")
+
+
+def test_a_worker_refuses_the_application_of_an_older_package(own_site):
+    (own_site.folder / "aged.py").write_text("import ringwise\nringwise.__version__ = '0.1.5'\n")
+    worker = own_site.spawn_worker("--app", "aged")
+    assert worker.wait(WAIT_SECONDS_MAX) != 0 and "is release 0.1.5: upgrade it" in worker.logged()
 
 
 def test_a_misconfigured_worker_exits(own_site):

@@ -138,11 +138,11 @@ def test_every_view_shows_a_prefetched_task_as_queued(stores):
         faas.post("/cancel", json={"task_ids": [running, *waiting]})
 
 
-def test_prefetched_tasks_are_stored_as_an_earlier_release_expects(site):
+def test_prefetched_tasks_are_stored_as_running(site):
     server = site.redis()
     faas = site.serve("--store", f"redis://{server.at}", "-m", "push")
     tasks = prefetch(faas)
-    # Release 0.1.2 recognizes a lease only by the state `running`.
+    # Services of release 0.1.6 on the same store expect the state `running`.
     assert {id.decode() for id in server.ask("ZRANGE", "{faas}:state:running", 0, -1)} == set(tasks)
     # It also leaves a task in the indexes of prefetched tasks when it ends the lease.
     for index in ("{faas}:prefetched:f", "{faas}:prefetched:g"):

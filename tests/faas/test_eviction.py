@@ -194,7 +194,7 @@ def test_an_idempotency_key_outlasts_the_results_of_chosen_ids(stores: Stores, s
 
 
 def test_sizes_recover_from_the_evictions_of_an_earlier_release(site) -> None:
-    """Release 0.1.2 removes results without updating the sizes of large and pinned results."""
+    """Release 0.1.2 removed results without updating the sizes of large and pinned results."""
     server = site.redis()
     with User(f"redis://{server.at}", "--bytes-max=100000", "--data-max=2mb", "--data-bytes-max=6mb") as user:
         large, pinned = user.run(MIB + 1000), user.run(5000)
@@ -204,7 +204,10 @@ def test_sizes_recover_from_the_evictions_of_an_earlier_release(site) -> None:
         for name in names:
             server.ask("ZADD", f"{{faas}}:{name}", *(each for _ in range(600) for each in (MIB, str(uuid.uuid4()))))
             server.ask("HINCRBY", "{faas}:totals", name, 600 * MIB)
-        until(lambda: server.ask("HMGET", "{faas}:totals", *names) == sizes)
+        audited = server.ask("HGET", "{faas}:totals", "audited")
+        assert server.ask("HDEL", "{faas}:totals", "audited") == 1
+        until(lambda: server.ask("HGET", "{faas}:totals", "audited") == audited)
+        assert server.ask("HMGET", "{faas}:totals", *names) == sizes
         assert user.ask("PUT", f"/data/{digest(b'new')}", b"new")[0] == 201
         user.submit()
         assert all(user.has(large, pinned))

@@ -166,7 +166,7 @@ def test_a_slash_at_the_end_and_who_we_are(stores):
 
 
 def test_profiles_and_single_wishes(stores):
-    with Faas("--profile", "lax", store=stores.new()) as faas:
+    with Faas("--api-profile", "lax", store=stores.new()) as faas:
         faas.worker()
         answer = faas.post("/register_function", json={"name": "f", "payload": "anything"})
         assert answer.status_code == 200, answer.text

@@ -16,6 +16,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 
 OPENING = b"RWFW" + struct.pack("<HH", 1, 0)
 REGISTRATION, REQUEST_TASK, NEW_TASK, NO_TASK, RESULT_READY, ACK, HEARTBEAT, CANCEL = range(1, 9)
+PART, JOIN = 9, 12
 
 
 def frame(kind, body=b""):
@@ -40,11 +41,12 @@ class Worker:
         self.mode, self.slots, self.window, self.beats = mode, slots, window, beats
         self.run = run or self.call
         self.code, self.acks, self.cancelled, self.ran = {}, [], [], []
+        self.parts = bytearray()
         self.lock = threading.Lock()
         self.send(OPENING)
         body = uuid.uuid4().bytes + struct.pack("<BHHI", 1 if mode == "pull" else 2, slots, window, os.getpid())
-        body += text("3.11.0") + text("0.3.8") + text("") + struct.pack("<H", 0) + text("a worker of the tests")
-        self.send(frame(REGISTRATION, body))
+        body += text("3.11.0") + text("0.3.8") + text("") + struct.pack("<H", 0xE000) + text("a worker of the tests")
+        self.send(frame(REGISTRATION, body) + frame(JOIN))
         self.registered = threading.Event()
         if mode == "pull":
             self.ask(slots + window)
@@ -78,13 +80,19 @@ class Worker:
             self.socket.close()
 
     def heard(self, kind, body):
-        if kind == ACK and body[0] == 0:
+        if kind == ACK and body[0] == 3:
             self.session = body[5:13]
             self.registered.set()
             if self.beats:
                 threading.Thread(target=self.beat, args=(struct.unpack_from("<I", body, 1)[0] / 1000,), daemon=True).start()
         elif kind == ACK:
             self.acks.append(body)
+        elif kind == PART:
+            self.parts += body
+            length, kind = struct.unpack_from("<IB", self.parts)
+            if len(self.parts) == 8 + length:
+                whole, self.parts = bytes(self.parts[8:]), bytearray()
+                self.heard(kind, whole)
         elif kind == CANCEL:
             self.cancelled.append((body[:16], struct.unpack_from("<I", body, 16)[0]))
         elif kind == NEW_TASK:

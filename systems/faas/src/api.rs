@@ -20,7 +20,7 @@ mod submissions;
 mod task_requests;
 pub mod validation;
 
-use crate::config::{Config, Role};
+use crate::config::Config;
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message, OutputQuery, Requester, Response, TaskRequest, Verdict};
@@ -57,7 +57,6 @@ pub(crate) struct Api {
     config: Arc<Config>,
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
-    role: Role,
     /// The connections on which workers send their own API requests or those of running tasks. The map may include closed connections.
     relays: BTreeMap<ConnId, Sender>,
     /// The unanswered requests with a read-only token whose responses may contain the errors of tasks.
@@ -85,10 +84,9 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(config: Arc<Config>, role: Role, shared: Option<SharedApi>) -> Self {
+    pub(crate) fn new(config: Arc<Config>, shared: Option<SharedApi>) -> Self {
         Self {
-            http: routes::http_server(&config, role),
-            role,
+            http: routes::http_server(&config),
             relays: BTreeMap::new(),
             redacted: BTreeSet::new(),
             shared,
@@ -116,7 +114,7 @@ impl Api {
         if let Some(shared) = &mut self.shared {
             shared.reload(config.clone(), dispatcher);
         }
-        self.http.set_tokens(config.tokens.clone());
+        self.http.set_tokens(config.access.tokens.clone());
         self.config = config;
     }
 

@@ -53,7 +53,7 @@ pub(crate) fn is_word(text: &str) -> bool {
     !text.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control())
 }
 
-/// Encodes a name for a label. A word stays as it is, because stored functions and older workers have such labels. Any other name
+/// Encodes a name for a label. A word stays as it is, because stored functions have such labels. Any other name
 /// becomes a JSON string after an extra space, so that it cannot be mistaken for a word that begins with a quote.
 fn encode_name(name: &str) -> String {
     if is_word(name) { name.to_owned() } else { format!(" {}", serde_json::Value::from(name)) }

@@ -1,96 +1,33 @@
 //! A lenient base64 codec. The decoder accepts the standard and URL-safe alphabets, with or without padding. It skips
 //! whitespace, so the input may be wrapped into lines. Any other character is an error.
 
-/// Maps each byte to its digit value, or to `SPACE` (whitespace) or `NONE` (invalid).
-const VALUES: [u8; 256] = values();
-const SPACE: u8 = 254;
-const NONE: u8 = 255;
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use data_encoding::{BASE64, BASE64_NOPAD, DecodeError, Encoding};
+use std::sync::LazyLock;
 
-const fn values() -> [u8; 256] {
-    let mut table = [NONE; 256];
-    let mut digit = 0;
-    while digit < 64 {
-        table[DIGITS[digit] as usize] = digit as u8;
-        digit += 1;
+/// The encoding of the text before the padding.
+static LENIENT: LazyLock<Encoding> = LazyLock::new(|| {
+    let mut specification = BASE64_NOPAD.specification();
+    specification.check_trailing_bits = false;
+    specification.ignore.push_str(" \t\r\n\x0b\x0c");
+    specification.translate.from.push_str("-_");
+    specification.translate.to.push_str("+/");
+    specification.encoding().expect("the specification is valid")
+});
+
+/// Decodes base64 text. The error has the position of the first invalid byte.
+pub(crate) fn decode(text: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    let mut digits = text;
+    for _ in 0..2 {
+        digits = digits.trim_ascii_end().strip_suffix(b"=").unwrap_or(digits);
     }
-    table[b'-' as usize] = 62;
-    table[b'_' as usize] = 63;
-    let spaces = b" \t\r\n\x0b\x0c";
-    let mut at = 0;
-    while at < spaces.len() {
-        table[spaces[at] as usize] = SPACE;
-        at += 1;
-    }
-    table
+    LENIENT.decode(digits)
 }
 
-/// Decodes base64 text.
-///
-/// # Errors
-/// Returns a message if the text has an invalid character, has data after the padding or too much padding, or ends in
-/// the middle of a byte.
-pub fn decode(text: &[u8]) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 3);
-    let mut rest = text;
-    // Fast path: decode groups of four digits until another character appears.
-    while let [a, b, c, d, after @ ..] = rest {
-        let (a, b, c, d) =
-            (VALUES[*a as usize], VALUES[*b as usize], VALUES[*c as usize], VALUES[*d as usize]);
-        if a | b | c | d >= 64 {
-            break;
-        }
-        bytes.extend_from_slice(&[a << 2 | b >> 4, b << 4 | c >> 2, c << 6 | d]);
-        rest = after;
-    }
-    let (mut held, mut bits, mut padding) = (0u32, 0u32, 0u32);
-    for (at, letter) in rest.iter().enumerate() {
-        match VALUES[*letter as usize] {
-            SPACE => {}
-            NONE if *letter == b'=' => padding += 1,
-            NONE => {
-                let at = text.len() - rest.len() + at;
-                return Err(format!("byte {at} ({:?}) is not valid base64", char::from(*letter)));
-            }
-            _ if padding > 0 => return Err("there is data after the padding".to_owned()),
-            digit => {
-                held = held << 6 | u32::from(digit);
-                bits += 6;
-                if bits >= 8 {
-                    bits -= 8;
-                    bytes.push((held >> bits) as u8);
-                    held &= (1 << bits) - 1;
-                }
-            }
-        }
-    }
-    match (bits, padding) {
-        (6, _) => Err("it ends in the middle of a byte".to_owned()),
-        (_, 3..) => Err("it has too much padding".to_owned()),
-        _ => Ok(bytes),
-    }
-}
-
-/// Writes bytes as base64: one line, with padding.
-pub fn encode(bytes: &[u8], into: &mut Vec<u8>) {
-    into.reserve(bytes.len().div_ceil(3) * 4);
-    let (groups, rest) = bytes.as_chunks::<3>();
-    let digit = |value: u32| DIGITS[(value & 63) as usize];
-    for group in groups {
-        let word = u32::from(group[0]) << 16 | u32::from(group[1]) << 8 | u32::from(group[2]);
-        into.extend_from_slice(&[digit(word >> 18), digit(word >> 12), digit(word >> 6), digit(word)]);
-    }
-    match *rest {
-        [a] => {
-            let word = u32::from(a) << 16;
-            into.extend_from_slice(&[digit(word >> 18), digit(word >> 12), b'=', b'=']);
-        }
-        [a, b] => {
-            let word = u32::from(a) << 16 | u32::from(b) << 8;
-            into.extend_from_slice(&[digit(word >> 18), digit(word >> 12), digit(word >> 6), b'=']);
-        }
-        _ => {}
-    }
+/// Appends bytes as base64: one line, with padding.
+pub(crate) fn encode(bytes: &[u8], into: &mut Vec<u8>) {
+    let start = into.len();
+    into.resize(start + BASE64.encode_len(bytes.len()), 0);
+    BASE64.encode_mut(bytes, &mut into[start..]);
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 pub(crate) mod redis_url;
 
-use core::ops::Deref;
 use core::time::Duration;
 use machine::Address;
 pub use redis_url::RedisUrl;
@@ -12,77 +11,70 @@ pub use web::Tokens;
 /// The configuration, the same on every core.
 #[derive(Clone, Debug)]
 pub struct Config {
+    /// Which connections the service accepts. Any role other than [`Role::Both`] needs a shared store.
+    pub role: Role,
     /// Where clients connect.
     pub http: Address,
+    /// Who may connect.
+    pub access: Access,
+    /// The status codes and formats of responses.
+    pub compatibility: ApiCompatibility,
+
     /// Where workers connect, and whether the service starts them.
     pub workers: Workers,
     /// How tasks are dispatched to workers.
     pub mode: Mode,
-    /// The status codes and formats of responses.
-    pub compatibility: ApiCompatibility,
+    /// How long a termination signal delays the shutdown for remote workers that are stopping too, or `None` for no delay.
+    pub stopping_workers_timeout: Option<Duration>,
+
+    /// Where functions, tasks and results are kept.
+    pub storage: Storage,
+    /// The limits on sizes, counts and times. With a shared store, those for each core apply to the whole store instead.
+    pub limits: Limits,
+
+    /// Writes a line to the operator's log.
+    pub log_line: fn(&str),
+    /// Writes a warning to the operator's log.
+    pub log_warning: fn(&str),
+}
+
+impl Config {
+    /// Returns this configuration with the reloadable settings taken from `new`.
+    pub(crate) fn reloaded(&self, new: &Self) -> Self {
+        let access = Access { tokens: new.access.tokens.clone(), ..self.access.clone() };
+        Self { limits: new.limits, compatibility: new.compatibility, access, ..self.clone() }
+    }
+
+    /// Whether the service writes its own log.
+    pub(crate) fn is_durable(&self) -> bool {
+        matches!(self.storage, Storage::Log)
+    }
+}
+
+/// Who may connect to the service. The default admits only the service's own user, without a token.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
     /// Clients and workers must present one of these tokens. If there are none, no token is required.
     pub tokens: Tokens,
     /// Whether the service accepts connections from other users of this machine when no tokens are configured.
     pub allows_other_users: bool,
     /// The service's host names, in addition to `localhost` and IP addresses. Requests for any other host are rejected.
     pub host_names: Vec<Box<str>>,
-    /// Limits.
-    pub limits: Limits,
-    /// Whether functions, tasks and results are written to a log, so that they survive a restart.
-    pub is_durable: bool,
-    /// Writes a line to the operator's log.
-    pub log_line: fn(&str),
 }
 
-impl Config {
-    /// Returns this configuration with the reloadable settings taken from `new`.
-    pub(crate) fn reloaded(&self, new: &Self) -> Self {
-        let tokens = new.tokens.clone();
-        Self { limits: new.limits, compatibility: new.compatibility, tokens, ..self.clone() }
-    }
-}
-
-/// A [`Config`] with further settings. Create it with `Settings::from`, and run it with `Faas<Settings>`.
+/// Where functions, tasks and results are kept.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Settings {
-    /// The basic configuration.
-    pub config: Config,
-    /// The store that this service shares with others, or `None` for the embedded store. With a shared store,
-    /// `is_durable` must be false, and the limits apply to the whole store instead of each core.
-    pub shared_store: Option<SharedStore>,
-    /// Which connections the service accepts. Any role other than `Role::Both` needs a shared store.
-    pub role: Role,
-    /// Writes a warning to the operator's log.
-    pub log_warning: fn(&str),
-    /// How long a termination signal delays the shutdown for remote workers that are stopping too, or `None` for no delay.
-    #[doc(hidden)]
-    pub stopping_workers_timeout: Option<Duration>,
-}
-
-impl From<Config> for Settings {
-    fn from(config: Config) -> Self {
-        Self {
-            shared_store: None,
-            role: Role::Both,
-            log_warning: config.log_line,
-            stopping_workers_timeout: None,
-            config,
-        }
-    }
-}
-
-impl Deref for Settings {
-    type Target = Config;
-
-    fn deref(&self) -> &Config {
-        &self.config
-    }
+pub enum Storage {
+    /// They are only in memory, so a restart loses them.
+    Memory,
+    /// They are also written to the service's own log, so they survive a restart.
+    Log,
+    /// They are in a store that this service shares with others.
+    Shared(SharedStore),
 }
 
 /// A Redis, Valkey or `dht` server that holds the functions, tasks and results of several services.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SharedStore {
     /// The location of the store.
     pub url: RedisUrl,
@@ -91,23 +83,13 @@ pub struct SharedStore {
     /// Each core calls this once: when it first connects to the store, or when it has found every host of the store unreachable.
     pub on_first_attempt: fn(),
     /// Each core calls this before it connects to the store. If it returns a password, that password replaces the previous one.
-    #[doc(hidden)]
     pub reread_password: fn() -> Option<String>,
-}
-
-impl SharedStore {
-    /// Returns the settings for `url`, with a lease of 3 seconds.
-    #[must_use]
-    pub fn new(url: RedisUrl) -> Self {
-        Self { url, lease: Duration::from_secs(3), on_first_attempt: || (), reread_password: || None }
-    }
 }
 
 /// Which connections a service accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
-    /// The service accepts clients and workers. This is the default.
+    /// The service accepts clients and workers.
     Both,
     /// The service accepts only clients, and does not listen at [`Config::workers`].
     Api,

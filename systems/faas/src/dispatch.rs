@@ -22,14 +22,12 @@ mod urgent_tasks;
 mod worker_frames;
 mod worker_registry;
 
-pub use crate::restrictions::{RESTRICTIONS, restrictions_of};
 pub(crate) use owners::LeaseEvent;
-pub use protocol::{PAYLOAD_MAX, WorkerMode};
+pub(crate) use protocol::{PAYLOAD_MAX, WorkerMode};
 pub(crate) use reserve::Reserve;
 pub(crate) use worker_registry::{Worker, WorkerInfo};
 
 use crate::config::Config;
-use crate::failure_log::FailureLog;
 use crate::message::Cx;
 use crate::persistence::Store;
 use acknowledgements::Confirmations;
@@ -84,9 +82,9 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(config: Arc<Config>, failure_log: FailureLog, cx: &impl Context) -> Self {
+    pub(crate) fn new(config: Arc<Config>, cx: &impl Context) -> Self {
         Self {
-            store: Store::new(config.clone(), failure_log, cx),
+            store: Store::new(config.clone(), cx),
             config,
             workers: BTreeMap::new(),
             logins: Logins::default(),

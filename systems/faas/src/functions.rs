@@ -18,8 +18,8 @@ use std::sync::Arc;
 const FUNCTION_BYTES: usize = 16;
 const LENGTH_BYTES: usize = 2;
 
-/// Takes the place of the queue in encoded settings that have a rate limit or a retry filter. An older service reads it as a label that no
-/// worker can have, and the four texts after it as variables. It therefore keeps the settings and the tasks, but does not run the tasks.
+/// Takes the place of the queue in encoded settings that have a rate limit or a retry filter. Four further texts follow it.
+/// The marker is stored data, so its wording must not change.
 const EXTENDED: &str = "(this function needs a newer faas)";
 
 /// Where and how a function's tasks run.
@@ -42,8 +42,8 @@ impl FunctionSettings {
         self.concurrency.is_some() || self.rate_limit.is_some()
     }
 
-    /// Whether the settings need a service and a worker with version 4 of the dispatch protocol.
-    pub(crate) fn are_extended(&self) -> bool {
+    /// Whether the encoding begins with `EXTENDED`.
+    fn are_extended(&self) -> bool {
         self.rate_limit.is_some() || !self.retry_filter.is_empty()
     }
 

@@ -15,15 +15,15 @@
 //! | topic | module |
 //! |---|---|
 //! | routing of runtime events to the modules below | `service` |
-//! | REST interface: routes, validation, responses | [`api`] |
+//! | REST interface: routes, validation, responses | `api` |
 //! | the task queue, retries, results, and clients that wait for results | `tasks` |
-//! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
+//! | which worker gets a task, leases, heartbeats, the protocol with workers | `dispatch` |
 //! | log, snapshots, recovery, and dependencies between tasks and concurrency limits across cores | `persistence` |
 //! | the connection to a shared store, and Sentinel discovery | `redis` |
 //! | functions, tasks and results in Redis, Valkey or `dht`, shared by several services | `shared_store`, `api::shared` |
 //! | large arguments and results | `data`, `persistence::data_files` |
 //! | the worker program: connection to the service, process pool | [`worker`] |
-//! | the Python code that runs functions, and its sandbox | [`python`], `restrictions` |
+//! | the Python code that runs functions, and its sandbox | `python`, `restrictions` |
 //! | tasks that a worker resumes in its next session | `dispatch::resuming`, `tasks::resuming` |
 //! | tasks that submit tasks | `worker::pool::relay`, `worker::pool::sizing` |
 //! | periodic tasks | `worker::schedule`, `worker::periodic` |
@@ -33,13 +33,13 @@
 
 #![forbid(unsafe_code)]
 
-pub mod api;
+mod api;
 mod apps;
-pub mod base64;
-pub mod config;
+mod base64;
+mod config;
 mod counts_by_name;
 mod data;
-pub mod dispatch;
+mod dispatch;
 mod encoding;
 mod failure_log;
 mod functions;
@@ -48,8 +48,8 @@ mod message;
 mod metrics;
 mod ownership;
 mod persistence;
-pub mod pickle;
-pub mod python;
+mod pickle;
+mod python;
 mod redis;
 mod restrictions;
 mod service;
@@ -61,6 +61,15 @@ mod uuid;
 pub mod worker;
 mod worker_kinds;
 
-pub use config::Config;
+pub use config::{
+    Access, ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RedisUrl, RetryPolicy, Role,
+    SharedStore, Storage, Tokens, Workers,
+};
+pub use restrictions::restrictions_of;
 pub use service::Faas;
+
+// The parsers of untrusted input, for the simulations and the fuzz targets.
+pub use api::validation;
+pub use dispatch::protocol;
+pub use pickle::{PickleError, PickleInfo, inspect as inspect_pickle, inspect_function};
 pub use uuid::Uuid;

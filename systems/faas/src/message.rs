@@ -204,8 +204,6 @@ impl From<&ArchivedStopDelay> for StopDelay {
 pub struct WorkerKind {
     /// The worker's major and minor Python version, such as `3.11`.
     pub python: String,
-    /// The worker's protocol version.
-    pub version: u16,
     /// The queues that the worker serves, sorted.
     pub labels: Vec<String>,
 }
@@ -213,7 +211,7 @@ pub struct WorkerKind {
 impl From<&ArchivedWorkerKind> for WorkerKind {
     fn from(it: &ArchivedWorkerKind) -> Self {
         let labels = it.labels.iter().map(ToString::to_string).collect();
-        Self { python: it.python.as_str().to_owned(), version: it.version.to_native(), labels }
+        Self { python: it.python.as_str().to_owned(), labels }
     }
 }
 

@@ -33,6 +33,7 @@ use crate::functions::Functions;
 use crate::live_output::OutputWindows;
 use crate::message::{Cx, DispatchMessage, Message, Rank};
 use crate::ownership::Ownership;
+use crate::pickle::ErrorClass;
 use crate::tasks::{
     Attempt, AttemptResult, LeaseHolder, LeasedTask, Outcome, Task, TaskOutput, TaskResult, TaskState, Tasks,
     failure, given_up,
@@ -108,9 +109,10 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(config: Arc<Config>, failure_log: FailureLog, cx: &impl Context) -> Self {
+    pub(crate) fn new(config: Arc<Config>, cx: &impl Context) -> Self {
         Self {
             core: cx.core(),
+            failure_log: FailureLog(config.log_warning),
             output: OutputWindows::default(),
             ownership: Ownership::new(cx.shard()),
             ids: cx.seed().stream("ids"),
@@ -131,10 +133,9 @@ impl Store {
             clock_steps: ClockSteps::default(),
             reservations: Reservations::default(),
             unlogged: UnloggedAttempts::default(),
-            log: Log::new(config.is_durable),
+            log: Log::new(config.is_durable()),
             snapshot: Snapshot::default(),
             recovery: Recovery::default(),
-            failure_log,
             by_name: CountsByName::default(),
             config,
         }
@@ -171,7 +172,7 @@ impl Store {
     /// If no connected worker can run the task, returns the reason.
     pub(crate) fn missing_kind(&self, task: &Task) -> Option<String> {
         let function = self.functions.get(task.call.function);
-        self.worker_kinds.explain(Needs::new(function, &task.call))
+        self.worker_kinds.explain(Needs::new(function))
     }
 
     /// Handles the task at the front of the queue when no worker of this core can take it now. If no worker on any core
@@ -180,7 +181,7 @@ impl Store {
     /// continue with the next task.
     pub(crate) fn pass_next(&mut self, has_room: bool, cx: &mut impl Context) -> bool {
         let Some(&Task { id, ref call, .. }) = self.tasks.front() else { return false };
-        let needs = Needs::new(self.functions.get(call.function), call);
+        let needs = Needs::new(self.functions.get(call.function));
         if self.worker_kinds.suits_all(needs) {
             return false;
         }
@@ -189,7 +190,7 @@ impl Store {
             if from <= cx.now() && *count < REFUSED_MAX {
                 *count += 1;
                 let sentence = self.worker_kinds.explain(needs).unwrap_or_default();
-                self.end(id, Outcome::Failed, "RuntimeError", &sentence, cx);
+                self.end(id, Outcome::Failed, ErrorClass::Runtime, &sentence, cx);
                 return true;
             }
             *recheck_at = Some(from.max(cx.now()));
@@ -234,7 +235,7 @@ impl Store {
         let task = self.tasks.lease_next(holder, self.core, cx.wall_time())?;
         self.log.append(&Record::Sent { id: task.attempt.task, attempt: task.attempt.number }, None, cx);
         self.count_lease(task.attempt.task, task.call.function);
-        if self.config.is_durable {
+        if self.config.is_durable() {
             self.await_number(&task, holder, cx);
         }
         Some(task)
@@ -281,7 +282,7 @@ impl Store {
     /// Skips the tasks that the free workers of `core` cannot run, and returns the rank of the next task.
     pub(crate) fn next_rank_for(&mut self, core: CoreId) -> Option<Rank> {
         let Self { tasks, functions, worker_kinds, .. } = self;
-        tasks.skip_to(|call| worker_kinds.have_room(core, Needs::new(functions.get(call.function), call)))
+        tasks.skip_to(|call| worker_kinds.have_room(core, Needs::new(functions.get(call.function))))
     }
 
     /// Returns the kinds of workers that can run no ready task of this rank, each with the highest rank that it can run. All ranks are rounded.
@@ -294,8 +295,7 @@ impl Store {
         let mut below: Vec<(WorkerKind, _)> = Vec::new();
         for kind in worker_kinds.connected() {
             if below.iter().all(|(listed, _)| listed != kind) {
-                let next =
-                    tasks.skip_to(|call| Needs::new(functions.get(call.function), call).are_met_by(kind));
+                let next = tasks.skip_to(|call| Needs::new(functions.get(call.function)).are_met_by(kind));
                 let next = next.map(&mut round);
                 below.extend((next < Some(rank)).then(|| (kind.clone(), next)));
             }
@@ -335,7 +335,7 @@ impl Store {
     /// result that arrives after its lease has ended is ignored.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, cx: &mut impl Context) {
         self.stalled.remove(&result.attempt.task);
-        if self.config.is_durable {
+        if self.config.is_durable() {
             self.reservations.on_result(cx.now());
         }
         self.count_unreported_start(result.attempt, holder);
@@ -377,7 +377,7 @@ impl Store {
             Some((Lost::Dead, attempts)) => {
                 let limit = self.config.limits.retries.attempts_max;
                 let message = given_up(attempts, limit, reason);
-                self.end(id, Outcome::Dead, "RuntimeError", &message, cx);
+                self.end(id, Outcome::Dead, ErrorClass::ProcessEnded, &message, cx);
             }
         }
     }
@@ -400,14 +400,14 @@ impl Store {
 
     /// Cancels a task and returns its previous state, or `None` if it had already ended.
     pub(crate) fn cancel(&mut self, id: Uuid, cx: &mut impl Context) -> Option<State<LeaseHolder>> {
-        self.end(id, Outcome::Cancelled, "concurrent.futures.CancelledError", "the task was cancelled", cx)
+        self.end(id, Outcome::Cancelled, ErrorClass::Cancelled, "the task was cancelled", cx)
     }
 
     fn end(
         &mut self,
         id: Uuid,
         outcome: Outcome,
-        class: &str,
+        class: ErrorClass,
         message: &str,
         cx: &mut impl Context,
     ) -> Option<State<LeaseHolder>> {
@@ -423,7 +423,7 @@ impl Store {
     }
 
     /// Builds the result for a task that the service itself fails or cancels, with an exception of the Python class `class`.
-    fn failure(&self, outcome: Outcome, class: &str, message: &str, cx: &impl Context) -> TaskResult {
+    fn failure(&self, outcome: Outcome, class: ErrorClass, message: &str, cx: &impl Context) -> TaskResult {
         let value = failure(self.config.compatibility.failure_format, class, message);
         let output = TaskOutput { error: message.into(), ..TaskOutput::default() };
         TaskResult { outcome, value, at: cx.wall_time().micros(), output, data: Arc::default(), cause: None }

@@ -138,24 +138,60 @@ fn counted(rest: &[u8], width: usize) -> Option<usize> {
     (used <= rest.len()).then_some(used)
 }
 
-/// Pickles an exception with protocol 4. A class name without a module refers to `builtins`.
-#[must_use]
-pub fn exception(class: &str, message: &str) -> Vec<u8> {
-    let (module, class) = class.rsplit_once('.').unwrap_or(("builtins", class));
+/// The exception of a failure that the service or the worker reports in place of the function.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorClass {
+    Runtime,
+    Value,
+    Timeout,
+    Cancelled,
+    /// The function's process has ended without a result. This is a `RuntimeError` with a mark, by which the client's `pool_errors.py`
+    /// raises it as `BrokenProcessPool`.
+    ProcessEnded,
+}
+
+impl ErrorClass {
+    fn module(self) -> &'static str {
+        match self {
+            Self::Runtime | Self::Value | Self::Timeout | Self::ProcessEnded => "builtins",
+            Self::Cancelled => "concurrent.futures",
+        }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Runtime | Self::ProcessEnded => "RuntimeError",
+            Self::Value => "ValueError",
+            Self::Timeout => "TimeoutError",
+            Self::Cancelled => "CancelledError",
+        }
+    }
+}
+
+/// Pickles an exception with protocol 4.
+pub(crate) fn exception(class: ErrorClass, message: &str) -> Vec<u8> {
     let mut bytes = vec![PROTO, 4];
-    for name in [module, class] {
+    for name in [class.module(), class.name()] {
         bytes.extend_from_slice(&[0x8c, name.len() as u8]);
         bytes.extend_from_slice(name.as_bytes());
     }
     bytes.push(0x93);
     unicode(message, &mut bytes);
-    bytes.extend_from_slice(b"\x85R.");
+    bytes.extend_from_slice(b"\x85R");
+    if class == ErrorClass::ProcessEnded {
+        // The opcodes EMPTY_DICT, SETITEM and BUILD set an attribute.
+        bytes.push(b'}');
+        unicode("_ringwise_failure", &mut bytes);
+        unicode("broken", &mut bytes);
+        bytes.extend_from_slice(b"sb");
+    }
+    bytes.push(STOP);
     bytes
 }
 
 /// Pickles a string with protocol 3.
 #[must_use]
-pub fn text(text: &str) -> Vec<u8> {
+pub(crate) fn text(text: &str) -> Vec<u8> {
     let mut bytes = vec![PROTO, 3];
     unicode(text, &mut bytes);
     bytes.push(STOP);
@@ -213,8 +249,8 @@ mod tests {
     #[test]
     fn exceptions_and_strings_are_encoded_as_valid_pickles() {
         let expected = b"\x80\x04\x8c\x08builtins\x8c\x0cRuntimeError\x93X\x02\x00\x00\x00no\x85R.";
-        assert_eq!(exception("RuntimeError", "no"), expected);
-        let cancelled = exception("concurrent.futures.CancelledError", "über Nacht");
+        assert_eq!(exception(ErrorClass::Runtime, "no"), expected);
+        let cancelled = exception(ErrorClass::Cancelled, "über Nacht");
         assert!(cancelled.starts_with(b"\x80\x04\x8c\x12concurrent.futures\x8c\x0eCancelledError\x93"));
         assert_eq!(inspect(&cancelled), Ok(PickleInfo { protocol: 4, has_global: true }));
         assert_eq!(inspect(&text("a sentence")), Ok(PickleInfo { protocol: 3, has_global: false }));

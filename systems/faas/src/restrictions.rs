@@ -3,7 +3,7 @@
 
 /// The name of each restriction, as used in Python and in responses. A name's index in this array is the number of its
 /// bit in a worker's registration.
-pub const RESTRICTIONS: [&str; 10] = [
+pub(crate) const RESTRICTIONS: [&str; 10] = [
     // No program that a function starts has more rights than the function.
     "no-new-privileges",
     // Each slot runs as a separate user.

@@ -4,10 +4,9 @@
 //! `persistence` stores tasks and functions, and `dispatch` serves workers.
 
 use crate::api::{Api, SharedApi};
-use crate::config::{Config, Settings, Workers};
+use crate::config::{Config, Workers};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
-use crate::failure_log::FailureLog;
 use crate::functions::{Function, FunctionSettings};
 use crate::message::{ArchivedMessage, Cx, Message, Requester, TaskRequest, unpack};
 use crate::metrics;
@@ -16,7 +15,6 @@ use crate::summary::Summaries;
 use crate::tasks::{Attempt, AttemptResult, Call, LeaseHolder, Submission};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
-use core::marker::PhantomData;
 use core::time::Duration;
 use machine::{
     Address, Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant,
@@ -34,12 +32,9 @@ const TIMER: TimerId = TimerId(1);
 /// Clients that are still waiting for a result get a "pending" response this long before the shutdown deadline.
 const ANSWER_BEFORE_END: Duration = Duration::from_millis(200);
 
-/// One core of the service. Its configuration `C` is either [`Config`] or [`Settings`].
+/// One core of the service.
 #[derive(Debug)]
-pub struct Faas<C = Config> {
-    config_type: PhantomData<fn(C)>,
-    /// The settings at startup. A reload changes only `config`.
-    settings: Settings,
+pub struct Faas {
     core: CoreId,
     config: Arc<Config>,
     dispatcher: Dispatcher,
@@ -52,27 +47,24 @@ pub struct Faas<C = Config> {
     report_at: Option<Instant>,
 }
 
-impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
-    type Config = C;
+impl Service for Faas {
+    type Config = Config;
     type Message = Message;
 
-    fn start(config: &C, cx: &mut impl Cx) -> Self {
-        let settings: Settings = config.clone().into();
-        let config = Arc::new(settings.config.clone());
-        let mut dispatcher = Dispatcher::new(config.clone(), FailureLog(settings.log_warning), cx);
-        let shared = SharedApi::new(&settings, &mut dispatcher, cx);
+    fn start(config: &Config, cx: &mut impl Cx) -> Self {
+        let config = Arc::new(config.clone());
+        let mut dispatcher = Dispatcher::new(config.clone(), cx);
+        let shared = SharedApi::new(config.clone(), &mut dispatcher, cx);
         Self {
             core: cx.core(),
             dispatcher,
-            api: Api::new(config.clone(), settings.role, shared),
+            api: Api::new(config.clone(), shared),
             config,
             summaries: Summaries::default(),
             worker_listener: None,
             timer_at: None,
             is_shutting_down: false,
             report_at: None,
-            config_type: PhantomData,
-            settings,
         }
     }
 
@@ -82,7 +74,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
 
     fn on_ready(&mut self, cx: &mut impl Cx) {
         self.dispatcher.store.on_ready(cx);
-        if self.settings.role.has_http() {
+        if self.config.role.has_http() {
             cx.listen(self.config.http.clone());
         }
         let at = match &self.config.workers {
@@ -90,7 +82,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
             Workers::Local(local) => Address::Unix(format!("{}-{}", local.socket_path, self.core.0).into()),
         };
         self.worker_listener =
-            self.settings.role.has_dispatcher().then(|| cx.runtime_requests().listen_for_nodes(at));
+            self.config.role.has_dispatcher().then(|| cx.runtime_requests().listen_for_nodes(at));
         self.after_event(cx);
     }
 
@@ -198,21 +190,21 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
         self.api.http.on_metrics(ticket, cores, cx);
     }
 
-    fn on_reload(&mut self, config: &C, cx: &mut impl Cx) {
-        self.config = Arc::new(self.config.reloaded(&config.clone().into().config));
+    fn on_reload(&mut self, config: &Config, cx: &mut impl Cx) {
+        self.config = Arc::new(self.config.reloaded(config));
         self.dispatcher.reload(self.config.clone());
         self.api.reload(self.config.clone(), &mut self.dispatcher);
         self.after_event(cx);
     }
 
-    fn delays_shutdown(config: &C) -> bool {
-        config.clone().into().stopping_workers_timeout.is_some()
+    fn delays_shutdown(config: &Config) -> bool {
+        config.stopping_workers_timeout.is_some()
     }
 
     fn on_termination_signal(&mut self, cx: &mut impl Cx) {
         self.dispatcher
             .stopping
-            .on_termination_signal(self.settings.stopping_workers_timeout.unwrap_or_default(), cx.now());
+            .on_termination_signal(self.config.stopping_workers_timeout.unwrap_or_default(), cx.now());
         self.after_event(cx);
     }
 
@@ -232,7 +224,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     }
 }
 
-impl<C> Faas<C> {
+impl Faas {
     /// Returns this core's Redis client if `conn` is one of its connections.
     fn redis_of(&mut self, conn: ConnId) -> Option<&mut Redis> {
         let redis = self.api.shared_store()?.redis_mut();

@@ -36,6 +36,7 @@ use crate::counts_by_name::CountsByName;
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::message::Cx;
+use crate::pickle::ErrorClass;
 use crate::redis::{Problem, Redis};
 use crate::tasks::{Attempt, Counts};
 use crate::uuid::Uuid;
@@ -89,7 +90,6 @@ pub(crate) struct SharedStore {
     /// The error of the latest exchange. A repeated error is logged once.
     error: Option<Problem>,
     readiness: Readiness,
-    log_warning: fn(&str),
     /// A callback that runs once, when the initial attempt to connect is over. It is `None` afterwards.
     on_first_attempt: Option<fn()>,
     is_shutting_down: bool,
@@ -97,14 +97,9 @@ pub(crate) struct SharedStore {
 }
 
 impl SharedStore {
-    pub(crate) fn new(
-        store: &config::SharedStore,
-        config: Arc<Config>,
-        log_warning: fn(&str),
-        id: u64,
-    ) -> Self {
+    pub(crate) fn new(store: &config::SharedStore, config: Arc<Config>, id: u64) -> Self {
         Self {
-            session: Session::new(store, &config.limits, log_warning, id),
+            session: Session::new(store, &config.limits, config.log_warning, id),
             transfers: Transfers::default(),
             attempts: Attempts::default(),
             loader: Loader::default(),
@@ -113,7 +108,6 @@ impl SharedStore {
             missing_worker: None,
             error: None,
             readiness: Readiness::default(),
-            log_warning,
             on_first_attempt: Some(store.on_first_attempt),
             is_shutting_down: false,
             events: VecDeque::new(),
@@ -356,7 +350,7 @@ impl SharedStore {
             }
         }
         if let Some((route, why)) = worker_list::explain_route(reply.list()) {
-            self.run(Operation::new("refuse").text(route).failure("RuntimeError", &why, &self.config));
+            self.run(Operation::new("refuse").text(route).failure(ErrorClass::Runtime, &why, &self.config));
         }
     }
 
@@ -364,7 +358,7 @@ impl SharedStore {
         self.exchange.on_failure(cx.now());
         // The connection logs its own failures.
         if self.redis().is_connected() && cx.core() == CoreId(0) && self.error.as_ref() != Some(&error) {
-            (self.log_warning)(&error.sentence);
+            (self.config.log_warning)(&error.sentence);
         }
         self.error = Some(error);
     }

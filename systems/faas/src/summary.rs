@@ -119,15 +119,15 @@ fn unserved_tasks(store: &mut Store) -> Summary {
     let mut summary = Summary::default();
     // This visits only one task of each function, and usually saves the scan of all tasks.
     let found =
-        tasks.skip_to(|call| worker_kinds.explain(Needs::new(functions.get(call.function), call)).is_some());
+        tasks.skip_to(|call| worker_kinds.explain(Needs::new(functions.get(call.function))).is_some());
     tasks.end_passes();
     if found.is_none() {
         return summary;
     }
     let mut counts = BTreeMap::new();
     for (task, _) in tasks.iter().filter(|(_, state)| *state == TaskState::Queued) {
-        let needs = Needs::new(functions.get(task.call.function), &task.call);
-        counts.entry((task.call.function, needs.version)).or_insert((needs, 0)).1 += 1;
+        let needs = Needs::new(functions.get(task.call.function));
+        counts.entry(task.call.function).or_insert((needs, 0)).1 += 1;
     }
     for (needs, count) in counts.into_values() {
         if let Some(reason) = worker_kinds.explain(needs) {

@@ -33,10 +33,8 @@ mod slot_protocol;
 pub mod trial;
 pub mod zygote;
 
-#[doc(hidden)]
-pub use config::App;
-pub use config::{Config, Settings, SlotLimits};
+pub use crate::python::{BOOTSTRAP, SOURCE, SOURCE_VARIABLE};
+pub use config::{App, Config, Interpreter, Sandbox, SlotLimits};
 pub use data_files::Files;
-#[doc(hidden)]
 pub use schedule::Schedule;
 pub use service::Worker;

@@ -1,11 +1,9 @@
-//! Tracks the kinds of workers on all cores, and matches them with the needs of tasks. Workers differ in their labels,
-//! their protocol version, and their Python version. A function that was pickled by value contains bytecode, so it runs
-//! only on the Python version that pickled it.
+//! Tracks the kinds of workers on all cores, and matches them with the needs of tasks. Workers differ in their labels and their
+//! Python version. A function that was pickled by value contains bytecode, so it runs only on the Python version that pickled it.
 
 use crate::apps::{self, is_app};
 use crate::functions::Function;
 pub(crate) use crate::message::WorkerKind;
-use crate::tasks::Call;
 use core::time::Duration;
 use machine::{CoreId, Instant};
 use std::collections::BTreeSet;
@@ -18,15 +16,6 @@ const WORKER_WAIT: Duration = Duration::from_secs(3);
 /// reconnect.
 const WORKER_WAIT_AFTER_RESTART: Duration = Duration::from_secs(300);
 
-/// The first protocol version that supports large data, and the first that supports inputs (results of other tasks as arguments) and
-/// environment variables.
-const WITH_DATA: u16 = 2;
-const WITH_INPUTS: u16 = 3;
-
-/// The first version that supports retry filters and rate limits. A rate limit needs nothing from the worker. However, an older service
-/// sees no worker as having this version, so it leaves such tasks in a shared store instead of ignoring their limit.
-const WITH_LIMITS: u16 = 4;
-
 /// A task's requirements for a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs<'a> {
@@ -34,33 +23,18 @@ pub(crate) struct Needs<'a> {
     pub python: Option<&'a str>,
     /// The label that the worker must have.
     pub queue: Option<&'a str>,
-    /// The lowest protocol version that can carry the task, or 0 if any version can.
-    pub version: u16,
 }
 
 impl<'a> Needs<'a> {
-    pub(crate) fn new(function: Option<&'a Function>, call: &Call) -> Self {
-        let has_env = function.is_some_and(|function| !function.settings.env.is_empty());
-        let version = if function.is_some_and(|function| function.settings.are_extended()) {
-            WITH_LIMITS
-        } else if has_env || call.has_inputs() {
-            WITH_INPUTS
-        } else if call.data.is_empty() {
-            0
-        } else {
-            WITH_DATA
-        };
+    pub(crate) fn new(function: Option<&'a Function>) -> Self {
         Self {
             python: function.and_then(|function| function.python.as_deref()),
             queue: function.and_then(|function| function.settings.queue.as_deref()),
-            version,
         }
     }
 
     pub(crate) fn are_met_by(self, kind: &WorkerKind) -> bool {
-        self.python.is_none_or(|needed| needed == kind.python)
-            && self.version <= kind.version
-            && self.is_served_by(kind)
+        self.python.is_none_or(|needed| needed == kind.python) && self.is_served_by(kind)
     }
 
     fn is_served_by(self, kind: &WorkerKind) -> bool {
@@ -89,22 +63,14 @@ impl<'a> Needs<'a> {
             });
         }
         let known: BTreeSet<&str> = serving.iter().map(|kind| &*kind.python).collect();
-        if let Some(python) = self.python.filter(|python| !known.contains(python)) {
-            let known = known.into_iter().collect::<Vec<_>>().join(" and ");
-            let labelled = self.queue.map(|queue| format!(" with the label {queue}")).unwrap_or_default();
-            return Some(format!(
+        let known = known.into_iter().collect::<Vec<_>>().join(" and ");
+        let labelled = self.queue.map(|queue| format!(" with the label {queue}")).unwrap_or_default();
+        self.python.map(|python| {
+            format!(
                 "the function was pickled by another Python: by {python}, and workers{labelled} have {known}; call it \
                  from Python {known}, or start workers with --python python{python}"
-            ));
-        }
-        let feature = match self.version {
-            WITH_DATA => "large arguments",
-            WITH_INPUTS => "inputs or environment variables",
-            _ => "rate_limit, retry_on or dont_retry_on",
-        };
-        Some(format!(
-            "the task has {feature}, which workers of an earlier version do not support: upgrade the workers"
-        ))
+            )
+        })
     }
 }
 
@@ -177,14 +143,11 @@ impl WorkerKinds {
         needs.explain(self.by_core.iter().flatten())
     }
 
-    /// Returns when to fail a task because the workers have the wrong Python version or cannot receive large data.
+    /// Returns when to fail a task because the workers have the wrong Python version.
     /// Returns `None` if the task should keep waiting instead. That is the case if the task requires a label, if a suitable worker has been
     /// connected at some time, or if no workers are connected apart from those of applications.
     pub(crate) fn fails_at(&self, needs: Needs<'_>) -> Option<Instant> {
-        let version = if needs.version == WITH_LIMITS { 0 } else { needs.version.min(WITH_DATA) };
-        let waits = needs.queue.is_some()
-            || Needs { version, ..needs }.are_met_by_any(&self.seen)
-            || self.connected().all(is_app);
+        let waits = needs.queue.is_some() || needs.are_met_by_any(&self.seen) || self.connected().all(is_app);
         (!waits).then_some(self.complete_at)
     }
 }
@@ -199,12 +162,8 @@ pub(crate) fn minor_version(version: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn kinds(python: &str, takes_data: bool) -> BTreeSet<WorkerKind> {
-        BTreeSet::from([WorkerKind {
-            python: python.to_owned(),
-            version: 1 + u16::from(takes_data),
-            labels: Vec::new(),
-        }])
+    fn kinds(python: &str) -> BTreeSet<WorkerKind> {
+        BTreeSet::from([WorkerKind { python: python.to_owned(), labels: Vec::new() }])
     }
 
     fn needs(python: &str) -> Needs<'_> {
@@ -215,7 +174,7 @@ mod tests {
     fn a_task_needs_a_worker_with_the_same_python_version() {
         let mut known = WorkerKinds::new(2, false);
         assert_eq!(known.fails_at(needs("3.13")), None, "there is no worker yet");
-        known.set(CoreId(1), kinds("3.11", true), Instant::ZERO);
+        known.set(CoreId(1), kinds("3.11"), Instant::ZERO);
         assert_eq!((known.explain(needs("3.11")), known.explain(Needs::default())), (None, None));
         let sentence = known.explain(needs("3.13")).expect("no worker should match Python 3.13");
         assert!(sentence.contains("by 3.13, and workers have 3.11;"), "{sentence}");
@@ -225,28 +184,17 @@ mod tests {
     #[test]
     fn task_waits_for_a_suitable_worker_that_has_disconnected() {
         let mut known = WorkerKinds::new(2, false);
-        known.set(CoreId(0), kinds("3.11", true), Instant::ZERO);
-        known.set(CoreId(1), kinds("3.13", true), Instant::ZERO);
+        known.set(CoreId(0), kinds("3.11"), Instant::ZERO);
+        known.set(CoreId(1), kinds("3.13"), Instant::ZERO);
         known.set(CoreId(1), BTreeSet::new(), Instant::ZERO);
         assert!(known.explain(needs("3.13")).is_some());
         assert_eq!(known.fails_at(needs("3.13")), None);
     }
 
     #[test]
-    fn large_data_needs_a_worker_that_supports_it() {
-        let mut known = WorkerKinds::new(1, false);
-        known.set(CoreId(0), kinds("3.11", false), Instant::ZERO);
-        let with_data = Needs { version: WITH_DATA, ..needs("3.11") };
-        let sentence = known.explain(with_data).expect("the only worker is too old");
-        assert!(sentence.contains("upgrade"), "{sentence}");
-        known.set(CoreId(0), kinds("3.11", true), Instant::ZERO);
-        assert_eq!(known.explain(with_data), None);
-    }
-
-    #[test]
     fn core_has_room_only_for_tasks_that_its_free_workers_can_run() {
         let mut known = WorkerKinds::new(2, false);
-        known.set_room(CoreId(1), kinds("3.11", true));
+        known.set_room(CoreId(1), kinds("3.11"));
         assert!(known.have_room(CoreId(1), needs("3.11")) && known.have_room(CoreId(1), Needs::default()));
         assert!(!known.have_room(CoreId(1), needs("3.13")) && !known.have_room(CoreId(0), needs("3.11")));
     }
@@ -254,13 +202,13 @@ mod tests {
     #[test]
     fn other_tasks_ignore_the_workers_of_applications() {
         let labels = vec![apps::label("shop", "send", None).into()];
-        let app = BTreeSet::from([WorkerKind { python: "3.11".to_owned(), version: WITH_LIMITS, labels }]);
+        let app = BTreeSet::from([WorkerKind { python: "3.11".to_owned(), labels }]);
         let mut known = WorkerKinds::new(2, false);
         known.set(CoreId(0), app.clone(), Instant::ZERO);
         known.set_room(CoreId(0), app);
         assert!(!known.have_room(CoreId(0), Needs::default()) && !known.suits_all(Needs::default()));
         assert_eq!(known.fails_at(needs("3.13")), None);
-        known.set(CoreId(1), kinds("3.13", true), Instant::ZERO);
+        known.set(CoreId(1), kinds("3.13"), Instant::ZERO);
         assert!(known.fails_at(needs("3.11")).is_some());
     }
 

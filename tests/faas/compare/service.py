@@ -15,9 +15,9 @@ from support.ports import address
 from support.timeouts import WAIT_SECONDS_MAX
 
 from faas.server import Faas
-from faas.worker import ACK, NEW_TASK, OPENING, REGISTRATION, RESULT_READY, counted, frame, text
+from faas.worker import ACK, JOIN, NEW_TASK, OPENING, REGISTRATION, RESULT_READY, counted, frame, text
 
-DATA, JOIN, INPUTS = 10, 12, 15
+DATA, INPUTS = 10, 15
 SPEAKS_VERSION_4, WELCOME_WITH_VERSION = 0xE000, 3
 HAS_CODE, HAS_DATA, HAS_MORE = 1, 2, 0x80
 SLOTS = 1000

@@ -118,8 +118,7 @@ def test_futures_fail_and_shutdown_returns(proxy, fault, monkeypatch):
     break_down(proxy, fault, monkeypatch)
     assert not accepted.running()
     futures = [accepted] + [client.submit(abs, number) for number in range(1500)]
-    with pytest.raises(ringwise.NoServiceError):
-        client.submit(len, bytes(2 << 20))
+    futures.append(client.submit(len, bytes(2 << 20)))
     client.shutdown()
     assert all(isinstance(future.exception(0), ringwise.NoServiceError) for future in futures)
     monkeypatch.undo()

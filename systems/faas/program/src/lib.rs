@@ -1,15 +1,12 @@
 //! The `faas` program: parses the command line and runs the subcommand.
-//!
-//! This library is internal. Only the items that `serve` re-exports are released.
 
 #![forbid(unsafe_code)]
-#![doc(hidden)]
 
 mod help;
-pub mod restrictions;
-pub mod serve;
+mod restrictions;
+mod serve;
 mod trial;
-pub mod worker;
+mod worker;
 
 use clap::{Parser, Subcommand};
 use cli::doctor::{self, Start};
@@ -18,7 +15,7 @@ use serve::{Dispatcher, Serve};
 use worker::{Python, Worker};
 
 /// The number of clients for which `doctor` checks the machine's limits.
-pub const CLIENTS: usize = 1000;
+const CLIENTS: usize = 1000;
 
 /// Without `--cores`, the service uses at most this many cores, while its slots use all CPUs. Each core has its own worker process, announces
 /// its free slots to every other core, and gets only a share of the limits on tasks and results.
@@ -58,7 +55,7 @@ pub fn main() -> ! {
         Action::Worker(args) => worker::work(&args),
         Action::Doctor { python, certificates } => {
             let mut findings = certificates.findings::<Cli>()?;
-            findings.push(restrictions::finding_for(python));
+            findings.push(restrictions::finding(python));
             reactor::limit_default_cores(DEFAULT_CORES_MAX, None);
             let start = Start::on_all_cores(CLIENTS);
             // The service starts one local worker process per core.

@@ -6,8 +6,7 @@ use super::worker::{Python, Worker, check_python};
 use clap::Parser;
 use cli::process::temporary::TemporaryFolder;
 use cli::sandbox::user_namespaces;
-use faas::dispatch::restrictions_of;
-use faas::worker::Config;
+use faas::restrictions_of;
 use faas::worker::trial::Passed;
 use faas::worker::zygote::PythonInfo;
 use reactor::ExitError;
@@ -20,21 +19,9 @@ struct Defaults {
     worker: Worker,
 }
 
-/// Runs a trial task with the default Python. The finding lists the sandbox restrictions that are unavailable, but the check
-/// fails only if the task cannot be run.
-#[must_use]
-pub fn finding() -> Finding {
-    describe(run_trial(None))
-}
-
-/// Like [`finding`], with the given Python.
-#[must_use]
-pub fn finding_for(python: Python) -> Finding {
-    describe(run_trial(Some(python)))
-}
-
-fn describe(outcome: Result<(PythonInfo, Passed), ExitError>) -> Finding {
-    let (ok, found) = match outcome {
+/// Runs a trial task. The finding lists the sandbox restrictions that are unavailable, but the check fails only if the task cannot be run.
+pub(super) fn finding(python: Python) -> Finding {
+    let (ok, found) = match run_trial(python) {
         Ok((facts, passed)) => (true, user_namespaces::explained(sentence(&facts, passed))),
         Err(why) => (false, why.sentence),
     };
@@ -54,15 +41,15 @@ fn sentence(facts: &PythonInfo, passed: Passed) -> String {
     format!("Python {} ran a trial task, with {available}{others}{pickler}", facts.python)
 }
 
-fn run_trial(python: Option<Python>) -> Result<(PythonInfo, Passed), ExitError> {
+fn run_trial(python: Python) -> Result<(PythonInfo, Passed), ExitError> {
     let folder = TemporaryFolder::new("ringwise-worker-", 0o711)?;
     let mut worker =
         Defaults::try_parse_from(["worker"]).map_err(|error| ExitError::misuse(error.to_string()))?.worker;
-    if let Some(python) = python {
-        worker.python = python;
-    }
-    let config = Config { is_unrestricted: true, ..worker.config(folder.path())? };
+    worker.python = python;
+    let mut config = worker.config(folder.path())?;
+    config.sandbox.is_unrestricted = true;
     check_python(&config)?;
-    trial::run(&config)
-        .map_err(|why| ExitError::machine(format!("--python {} cannot run tasks: {why}", config.python)))
+    trial::run(&config).map_err(|why| {
+        ExitError::machine(format!("--python {} cannot run tasks: {why}", config.python.program))
+    })
 }

@@ -18,10 +18,10 @@ use cli::sandbox::private_keys;
 use cli::security::auth;
 use cli::security::login_options::LoginOptions;
 use cli::security::tls_options::AcceptOptions;
-use faas::config::{
-    ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Role, Settings, Workers,
+use faas::{
+    Access, ApiCompatibility, Config, Faas, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Role,
+    Storage, Workers, protocol,
 };
-use faas::{Faas, dispatch};
 use reactor::supervisor::Isolation;
 use reactor::{ExitError, ProcessSupervisor, RecoveryScope};
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ use tls::TlsConfig;
 
 /// The options of `faas serve`.
 #[derive(Args)]
-pub struct Serve {
+pub(super) struct Serve {
     /// Port for clients; 0 picks a free port, shown in the READY line. With `none`, clients can connect only through --tls-port
     #[arg(long, env = "RINGWISE_PORT", default_value = "8000")]
     port: MainPort,
@@ -45,7 +45,7 @@ pub struct Serve {
 
 /// The options of `faas dispatcher`.
 #[derive(Args)]
-pub struct Dispatcher {
+pub(super) struct Dispatcher {
     /// Port for /metrics, /healthz and /readyz; 0 picks a free port, shown in the READY line [default: no port]
     #[arg(long, env = "RINGWISE_METRICS_PORT")]
     metrics_port: Option<u16>,
@@ -119,7 +119,7 @@ struct ServiceOptions {
 struct CompatibilityOptions {
     /// API compatibility mode. strict validates function payloads, and returns status 201 for a created function or task. lax accepts any
     /// payload as a function, and returns 200
-    #[arg(long, alias = "profile", env = "RINGWISE_API_PROFILE", default_value = "strict", value_parser = one_of(PROFILES))]
+    #[arg(long, env = "RINGWISE_API_PROFILE", default_value = "strict", value_parser = one_of(PROFILES))]
     api_profile: ApiCompatibility,
     /// HTTP status for a created function or task [default: 201, or 200 with --api-profile lax]
     #[arg(long, env = "RINGWISE_CREATED_STATUS", value_parser = clap::value_parser!(u16).range(200..300))]
@@ -245,7 +245,7 @@ impl ServiceOptions {
             ("--label", !self.label.is_empty()),
         ];
         let worker_option = worker_options.into_iter().find_map(|(name, is_set)| is_set.then_some(name));
-        let body_sizes = 1024..=2 * dispatch::PAYLOAD_MAX;
+        let body_sizes = 1024..=2 * protocol::PAYLOAD_MAX;
         Err(ExitError::misuse(match (role, worker_option) {
             (Role::Api, _) if !has_shared_store => {
                 "--no-dispatcher needs a store that dispatchers can reach: add --store redis://HOST:PORT"
@@ -336,12 +336,12 @@ impl ServiceOptions {
 }
 
 /// Runs the service until it receives SIGTERM.
-pub fn serve(cli: &Serve) -> Result<(), ExitError> {
+pub(super) fn serve(cli: &Serve) -> Result<(), ExitError> {
     run(&cli.options, if cli.no_dispatcher { Role::Api } else { Role::Both }, cli.port.0)
 }
 
 /// Runs a dispatcher until it receives SIGTERM.
-pub fn dispatch(cli: &Dispatcher) -> Result<(), ExitError> {
+pub(super) fn dispatch(cli: &Dispatcher) -> Result<(), ExitError> {
     let role = if cli.metrics_port.is_some() { Role::MonitoredDispatcher } else { Role::Dispatcher };
     run(&cli.options, role, cli.metrics_port)
 }
@@ -412,7 +412,7 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
     let ports = common.ports();
     ports.check("--listen", common.listen, Guard::Token(cli.auth_file.is_some()))?;
     let tokens = cli.logins.tokens(&auth::tokens(cli.auth_file.as_deref())?)?;
-    let mut shared_store = cli.store.shared()?;
+    let shared_store = cli.store.shared()?;
     cli.check(role, shared_store.is_some())?;
     cli.warn_about_ignored_option();
     let cpus = reactor::core_count(&common.cores());
@@ -426,29 +426,27 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
     let Listeners { ports, http, workers, sockets, ready_line } =
         Listeners::bind(cli, role, ports, port, data.as_deref(), cpus)?;
     readiness::announce_after(if shared_store.is_some() { 1 + count } else { 1 }, ready_line);
-    if let Some(store) = &mut shared_store {
-        store.on_first_attempt = readiness::report;
-    }
-    let mut settings = Settings::from(Config {
-        http: http.into(),
-        workers,
-        mode: cli.mode,
-        compatibility: cli.compatibility(),
-        tokens,
-        allows_other_users: common.insecure_open,
-        host_names: common.host_names(),
-        limits: cli.limits(if shared_store.is_some() { 1 } else { count }),
-        is_durable: data.is_some(),
-        log_line: |line| logs::say(Level::Info, line),
-    });
     let kills_tasks = has_local_workers || (data.is_none() && shared_store.is_none());
     let has_remote_workers = cli.mode != Mode::Local && role != Role::Api;
-    settings.stopping_workers_timeout =
-        (has_remote_workers && !kills_tasks).then(|| drain::timeout(common.drain_timeout, true));
-    settings.role = role;
-    settings.shared_store = shared_store;
-    settings.log_warning = |line| logs::say(Level::Warn, line);
-    let mut plan = common.runtime("faas", settings, ports.into_addresses());
+    let config = Config {
+        role,
+        http: http.into(),
+        access: Access { tokens, allows_other_users: common.insecure_open, host_names: common.host_names() },
+        compatibility: cli.compatibility(),
+        workers,
+        mode: cli.mode,
+        stopping_workers_timeout: (has_remote_workers && !kills_tasks)
+            .then(|| drain::timeout(common.drain_timeout, true)),
+        limits: cli.limits(if shared_store.is_some() { 1 } else { count }),
+        storage: match shared_store {
+            Some(store) => Storage::Shared(store),
+            None if data.is_some() => Storage::Log,
+            None => Storage::Memory,
+        },
+        log_line: |line| logs::say(Level::Info, line),
+        log_warning: |line| logs::say(Level::Warn, line),
+    };
+    let mut plan = common.runtime("faas", config, ports.into_addresses());
     plan.shutdown_timeout = drain::timeout(common.drain_timeout, kills_tasks);
     plan.supervisor = supervisor;
     plan.data = data;
@@ -457,7 +455,7 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
     // `--data-max`.
     plan.limits.output_max = cli.limits.data_max.saturating_add(64 * 1024 * 1024).max(256 * 1024 * 1024);
     plan.on_ready = Box::new(readiness::report);
-    reactor::run::<Faas<Settings>>(plan)?;
+    reactor::run::<Faas>(plan)?;
     drop(sockets);
     logs::say(Level::Info, "drained");
     Ok(())

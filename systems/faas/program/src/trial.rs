@@ -1,10 +1,9 @@
 //! Runs one trial task for `faas doctor` in a real slot, which is a Python process that executes tasks. This module acts as the
 //! worker: it starts the zygote (the Python process that forks slots) and sends the task to the slot.
 
-use faas::python;
-use faas::worker::Config;
 use faas::worker::trial::{self, Passed};
 use faas::worker::zygote::{self, PythonInfo, ZygoteEvent};
+use faas::worker::{BOOTSTRAP, Config, SOURCE, SOURCE_VARIABLE};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::Shutdown;
@@ -47,9 +46,9 @@ pub(super) fn run(config: &Config) -> Result<(PythonInfo, Passed), String> {
 /// Starts the zygote, a thread that reads its output, and a thread that serves the slot.
 fn start(config: &Config, errors: &Path) -> io::Result<(Child, Receiver<Event>)> {
     let listener = UnixListener::bind(trial::launch(config).0)?;
-    let mut child = Command::new(&*config.python)
-        .args(["-c", python::BOOTSTRAP])
-        .env(python::SOURCE_VARIABLE, python::SOURCE)
+    let mut child = Command::new(&*config.python.program)
+        .args(["-c", BOOTSTRAP])
+        .env(SOURCE_VARIABLE, SOURCE)
         .current_dir(&*config.directory)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -12,14 +12,16 @@ use cli::process::logs::{self, Level};
 use cli::process::temporary::TemporaryFolder;
 use cli::sandbox::private_keys;
 use cli::security::tls_options::{self, DialOptions};
-use faas::dispatch::WorkerMode;
-use faas::worker::{self, Config, Settings, SlotLimits};
+use faas::protocol::WorkerMode;
+use faas::worker::{self, Config, Interpreter, Sandbox, SlotLimits};
 use files::WorkerFiles;
 use machine::Address;
+use reactor::supervisor::Isolation;
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig};
 use std::fs::Permissions;
 use std::num::NonZeroUsize;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -47,7 +49,7 @@ const SANDBOX_OPTIONS: [&str; 8] = [
 /// The options of `faas worker`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("mode").args(["pull", "push"])))]
-pub struct Worker {
+pub(super) struct Worker {
     /// Request tasks from the service when a slot is free (the default)
     #[arg(long)]
     pull: bool,
@@ -107,7 +109,7 @@ pub struct Worker {
 
 /// The options that choose a worker's Python and its modules.
 #[derive(Args)]
-pub struct Python {
+pub(super) struct Python {
     /// Python interpreter that runs functions, 3.8 or newer. A function that is pickled by value must run on the Python
     /// version that pickled it
     #[arg(long, env = "RINGWISE_PYTHON", default_value = "python3", value_name = "PROGRAM")]
@@ -232,30 +234,38 @@ impl Worker {
             .chain(&keys)
             .map(|path| absolute_path(path.display().to_string()));
         Ok(Config {
-            mode: if self.push { WorkerMode::Push } else { WorkerMode::Pull },
-            slots: self.slots,
-            service: self.service[0].at.clone(),
+            services: self.service.iter().map(|service| service.at.clone()).collect(),
             token: self.token()?,
-            python: self.python.python.as_str().into(),
-            preload: self.python.preload.iter().map(text).collect(),
-            pythonpath: self.python.pythonpath.iter().cloned().chain(inherited).map(absolute_path).collect(),
+            mode: if self.push { WorkerMode::Push } else { WorkerMode::Pull },
+            labels: self.label.iter().map(text).collect(),
+            pid: std::process::id(),
+            slots: self.slots,
+            tasks_per_process_max: self.max_tasks_per_child,
+            python: Interpreter {
+                program: text(&self.python.python),
+                preload: self.python.preload.iter().map(text).collect(),
+                path: self.python.pythonpath.iter().cloned().chain(inherited).map(absolute_path).collect(),
+            },
+            sandbox: Sandbox {
+                limits: SlotLimits {
+                    memory: sandbox.slot_memory_mib.saturating_mul(MIB),
+                    file_size: sandbox.slot_file_mib.saturating_mul(MIB),
+                    cpu: sandbox.slot_cpu,
+                    processes: sandbox.slot_processes,
+                    output: sandbox.slot_output_kib.saturating_mul(1024),
+                },
+                is_networked: sandbox.allow_network,
+                mounts: sandbox.mount.iter().map(|path| absolute_path(path.display().to_string())).collect(),
+                hidden: hidden.collect(),
+                is_unrestricted: sandbox.allow_unrestricted,
+                user_base: sandbox.slot_users,
+            },
+            app: None,
             directory: directory.display().to_string().into(),
             files: Arc::new(WorkerFiles),
             data_bytes_max: sandbox.data_cache_mib.saturating_mul(MIB),
-            slot_limits: SlotLimits {
-                memory: sandbox.slot_memory_mib.saturating_mul(MIB),
-                file_size: sandbox.slot_file_mib.saturating_mul(MIB),
-                cpu: sandbox.slot_cpu,
-                processes: sandbox.slot_processes,
-                output: sandbox.slot_output_kib.saturating_mul(1024),
-            },
-            is_networked: sandbox.allow_network,
-            mounts: sandbox.mount.iter().map(|path| absolute_path(path.display().to_string())).collect(),
-            hidden: hidden.collect(),
-            is_unrestricted: sandbox.allow_unrestricted,
-            user_base: sandbox.slot_users,
-            pid: std::process::id(),
             log_line: |line| logs::say(Level::Info, line),
+            log_warning: |line| logs::say(Level::Warn, line),
         })
     }
 
@@ -279,32 +289,27 @@ impl Worker {
 }
 
 /// Runs the worker until it receives SIGTERM.
-pub fn work(cli: &Worker) -> Result<(), ExitError> {
+pub(super) fn work(cli: &Worker) -> Result<(), ExitError> {
     logs::want(cli.log_level, cli.log_format);
     // This directory holds sockets and the files that functions write. If root starts the worker, slots run as other users, who
     // must be able to traverse this directory to reach their own subdirectories.
     let directory = TemporaryFolder::new("ringwise-worker-", 0o711)?;
-    let config = cli.config(directory.path())?;
+    let mut config = cli.config(directory.path())?;
     make_data_folder(directory.path())?;
     // Fork before any thread is started.
     let supervisor = ProcessSupervisor::fork(1)?;
     doctor::before_start(1, 0)?;
     check_python(&config)?;
-    let mut settings = Settings::from(config);
-    settings.other_services = cli.service[1..].iter().map(|service| service.at.clone()).collect();
-    settings.labels = cli.label.iter().map(|label| label.as_str().into()).collect();
-    settings.log_warning = |line| logs::say(Level::Warn, line);
-    settings.tasks_per_process_max = cli.max_tasks_per_child;
     if let Some(target) = &cli.app {
-        app::configure(&mut settings, target, &app::queues(&cli.label, &cli.queues))?;
+        app::configure(&mut config, target, &app::queues(&cli.label, &cli.queues))?;
     } else if cli.sandbox.hide_whole.is_empty() {
         // Only `faas serve` passes `--hide-whole`, and it has checked the sandbox itself.
-        check_sandbox(settings.config.clone(), directory.path())?;
+        check_sandbox(config.clone(), directory.path())?;
     }
     // Without this call, each message from a slot would wake the worker, which would preempt that slot even if the slot has
     // more tasks to run. For short tasks, this preemption costs a quarter of the throughput.
     reactor::wake_without_preempting();
-    run(cli, settings, supervisor)
+    run(cli, config, supervisor)
 }
 
 /// Checks the sandbox of the local workers, which get the arguments `words`, and directories beside `sibling`.
@@ -327,9 +332,10 @@ pub(super) fn check_local(words: &[Box<str>], sibling: &Path) -> Result<(), Exit
 /// The trial starts Python once more, so it is skipped for the default sandbox, except in a container or a service, whose parent is PID 1.
 fn check_sandbox(mut config: Config, sibling: &Path) -> Result<(), ExitError> {
     let parent = sibling.parent().unwrap_or(sibling);
-    let is_default = parent == Path::new("/tmp") && config.token.is_empty() && config.mounts.is_empty();
+    let is_default =
+        parent == Path::new("/tmp") && config.token.is_empty() && config.sandbox.mounts.is_empty();
     // Imports can be slow, and can have effects.
-    config.preload.clear();
+    config.python.preload.clear();
     // Without Python, the worker exits and reports that.
     if (is_default && std::os::unix::process::parent_id() != 1) || check_python(&config).is_err() {
         return Ok(());
@@ -341,17 +347,21 @@ fn check_sandbox(mut config: Config, sibling: &Path) -> Result<(), ExitError> {
         trial::run(&config)
     };
     run_trial().map(drop).map_err(|why| {
-        let advice = if why.contains("Permission denied") {
-            "; set TMPDIR to a directory that every user can reach"
-        } else if std::os::unix::net::SocketAddr::from_pathname(faas::worker::trial::launch(&config).0)
-            .is_err()
-        {
+        let advice = if SocketAddr::from_pathname(worker::trial::launch(&config).0).is_err() {
             "; set TMPDIR to a shorter path"
+        } else if Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users()) && is_private(parent) {
+            "; set TMPDIR to a directory that every user can reach"
         } else {
             ""
         };
         ExitError::machine(format!("functions cannot run in {}: {why}{advice}", parent.display()))
     })
+}
+
+/// Whether the permissions of `directory`, or of a directory above it, keep other users out.
+fn is_private(directory: &Path) -> bool {
+    let is_closed = |path: &Path| path.metadata().is_ok_and(|found| found.permissions().mode() & 0o001 == 0);
+    directory.canonicalize().is_ok_and(|real| real.ancestors().any(is_closed))
 }
 
 /// Creates the directory for large arguments. Other users cannot list the directory, so a slot can read only the files whose
@@ -363,11 +373,11 @@ fn make_data_folder(directory: &Path) -> Result<(), ExitError> {
     created.map_err(|error| ExitError::machine(format!("cannot create {}: {error}", folder.display())))
 }
 
-fn run(cli: &Worker, settings: Settings, supervisor: ProcessSupervisor) -> Result<(), ExitError> {
-    let slots = settings.config.slots;
+fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<(), ExitError> {
+    let slots = config.slots;
     let service = cli.service.iter().map(|service| service.at.to_string()).collect::<Vec<_>>().join(",");
     let mode = if cli.push { "push" } else { "pull" };
-    let mut plan = RuntimeConfig::new("worker", settings);
+    let mut plan = RuntimeConfig::new("worker", config);
     plan.work.lowers_priority = false;
     if let Some(tls) = cli.tls()? {
         plan.listen.set_tls(tls_options::load(tls)?);
@@ -399,7 +409,7 @@ fn run(cli: &Worker, settings: Settings, supervisor: ProcessSupervisor) -> Resul
         let ready = format!("READY worker mode={mode} slots={slots} service={service} pid={pid}");
         logs::ready(&ready);
     });
-    reactor::run::<worker::Worker<Settings>>(plan)?;
+    reactor::run::<worker::Worker>(plan)?;
     logs::say(Level::Info, "drained");
     Ok(())
 }
@@ -421,24 +431,38 @@ for name in sys.argv[1].split(','):
 /// Checks that the configured Python can run slots, so that a wrong interpreter is reported at startup.
 pub(super) fn check_python(config: &Config) -> Result<(), ExitError> {
     let mut names = vec!["sys".to_owned()];
-    names.extend(config.preload.iter().map(ToString::to_string));
-    let mut command = Command::new(&*config.python);
-    command.args(["-c", CHECK_SCRIPT, &names.join(",")]).args(config.pythonpath.iter().map(|path| &**path));
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| ExitError::machine(format!("cannot start --python {}: {error}", config.python)))?;
+    names.extend(config.python.preload.iter().map(ToString::to_string));
+    let mut command = Command::new(&*config.python.program);
+    command.args(["-c", CHECK_SCRIPT, &names.join(",")]).args(config.python.path.iter().map(|path| &**path));
+    let output = command.stdin(Stdio::null()).output().map_err(|error| {
+        ExitError::machine(format!("cannot start --python {}: {error}", config.python.program))
+    })?;
     if output.status.success() {
         return Ok(());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let last = stderr.lines().last().unwrap_or("it printed no error");
-    Err(ExitError::machine(format!("--python {} cannot run slots: {last}", config.python)))
+    Err(ExitError::machine(format!("--python {} cannot run slots: {last}", config.python.program)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn directory_below_a_private_one_is_private() {
+        let outer = tempfile::tempdir_in("/tmp").expect("the directory is writable");
+        let inner = outer.path().join("inner");
+        std::fs::create_dir(&inner).expect("the path is unused");
+        let set_mode = |path, mode| {
+            std::fs::set_permissions(path, Permissions::from_mode(mode)).expect("the path exists")
+        };
+        set_mode(&*inner, 0o755);
+        for (mode, expected) in [(0o700, true), (0o711, false)] {
+            set_mode(outer.path(), mode);
+            assert_eq!(is_private(&inner), expected, "{mode:o}");
+        }
+    }
 
     #[test]
     fn parses_service_addresses() {

@@ -31,7 +31,7 @@ impl Api {
     /// Refuses a request that its port does not serve, and records whether the response must be redacted.
     pub(super) fn admit(&mut self, request: &Request<'_, Endpoint>) -> Result<(), Response> {
         if matches!(request.to, Endpoint::TaskStatus | Endpoint::Tasks)
-            && !self.config.tokens.allow(request.head.fields.get("authorization"))
+            && !self.config.access.tokens.allow(request.head.fields.get("authorization"))
         {
             self.redacted.insert(request.id);
         }
@@ -42,9 +42,9 @@ impl Api {
                 .map_err(|why| refusal(405, &why))
         } else if sender == Some(Sender::Worker) && !is_app {
             Err(refusal(405, "a worker may only submit the tasks of an application"))
-        } else if is_app && self.config.tokens.is_empty() {
+        } else if is_app && self.config.access.tokens.is_empty() {
             Err(refusal(403, apps::NEEDS_TOKENS))
-        } else if self.role.has_api() || sender.is_some() || request.to == Endpoint::Readiness {
+        } else if self.config.role.has_api() || sender.is_some() || request.to == Endpoint::Readiness {
             Ok(())
         } else {
             Err(refusal(404, "a dispatcher serves only /metrics, /healthz and /readyz: use `faas serve`"))

@@ -2,7 +2,7 @@
 
 use super::responses::{refusal, unknown_function};
 use super::routes::Endpoint;
-use super::validation::{self, CallForm, Execute};
+use super::validation::{self, Execute};
 use crate::apps::FunctionKind;
 use crate::config::Config;
 use crate::dispatch::PAYLOAD_MAX;
@@ -36,7 +36,7 @@ pub(super) fn registration(
     check_runtime(form.runtime.as_deref())?;
     let decoded = base64::decode(form.payload.as_bytes());
     let code = if config.compatibility.checks_functions {
-        let code = decoded.map_err(|why| format!("as base64, {why}")).and_then(|code| {
+        let code = decoded.map_err(|why| format!("it is not base64: {why}")).and_then(|code| {
             pickle::inspect_function(&code).map(|_| code).map_err(|error| error.to_string())
         });
         code.map_err(|why| refusal(400, &format!("the payload cannot be a function: {why}")))?
@@ -50,7 +50,7 @@ pub(super) fn registration(
 /// Checks that the runtime is supported. The default is Python.
 fn check_runtime(runtime: Option<&str>) -> Result<(), Response> {
     match runtime {
-        // An older service ignores unknown settings, but refuses an unknown runtime. Clients use the second name to get that refusal.
+        // Clients of release 0.1.6 send the second name for a function with a rate limit or a retry filter.
         None | Some("python" | "python+limits") => Ok(()),
         Some("wasm") => Err(refusal(400, "WebAssembly functions are not supported yet")),
         Some(_) => Err(refusal(400, "the runtime is unknown: only \"python\" is supported")),
@@ -59,21 +59,17 @@ fn check_runtime(runtime: Option<&str>) -> Result<(), Response> {
 
 /// Parses the body of `POST /execute_function` or `/app/execute_function`.
 pub(super) fn call(request: &Request<'_, Endpoint>, config: &Config) -> Result<Submission, Response> {
-    submission(validation::call_form(&request.body)?, request.to.function_kind(), config)
+    submission(validation::execute(&request.body)?, request.to.function_kind(), config)
 }
 
 /// Parses the body of `POST /execute_functions`.
 pub(super) fn batch(body: &[u8], config: &Config) -> Result<Vec<Submission>, Response> {
-    let forms = validation::call_forms(body, config.limits.batch_max)?;
+    let forms = validation::batch(body, config.limits.batch_max)?;
     forms.into_iter().map(|form| submission(form, FunctionKind::Pickled, config)).collect()
 }
 
-fn submission(
-    CallForm { execute, id, links }: CallForm<'_>,
-    kind: FunctionKind,
-    config: &Config,
-) -> Result<Submission, Response> {
-    let Execute { function, payload, timeout_ms, options, data } = execute;
+fn submission(call: Execute<'_>, kind: FunctionKind, config: &Config) -> Result<Submission, Response> {
+    let Execute { function, payload, timeout_ms, options, data, id, links } = call;
     if FunctionKind::of(function) != kind {
         return Err(unknown_function(&config.compatibility, function));
     }

@@ -2,7 +2,7 @@
 
 use super::responses;
 use crate::apps::FunctionKind;
-use crate::config::{Config, Role};
+use crate::config::Config;
 use web::{Asset, BodyRule, HttpConfig, HttpServer, Method, Route, Slash};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ const PAGES: &[Asset] = &[
     Asset::new("/ui/icon.svg", "image/svg+xml", include_bytes!("ui/icon.svg")),
 ];
 
-pub(super) fn http_server(config: &Config, role: Role) -> HttpServer<Endpoint> {
+pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
     let body = BodyRule::Whole(config.limits.body_max);
     let routes = [
         Route::get("/", Endpoint::Summary).read_only(),
@@ -90,13 +90,13 @@ pub(super) fn http_server(config: &Config, role: Role) -> HttpServer<Endpoint> {
         Route::get("/groups/{name}", Endpoint::Group).read_only(),
         Route::delete("/groups/{name}", Endpoint::ForgetGroup),
     ];
-    let host_names = config.host_names.clone();
-    let assets = if role.has_api() { PAGES } else { &[] };
+    let host_names = config.access.host_names.clone();
+    let assets = if config.role.has_api() { PAGES } else { &[] };
     let http = HttpConfig { assets, slash: Slash::Ignored, refusal, host_names, ..HttpConfig::default() };
     let mut server = HttpServer::new(http, routes);
     let is_open = |to| to == Endpoint::Readiness;
-    server.guard(config.tokens.clone(), is_open);
-    if !config.allows_other_users {
+    server.guard(config.access.tokens.clone(), is_open);
+    if !config.access.allows_other_users {
         server.refuse_other_users(is_open);
     }
     server

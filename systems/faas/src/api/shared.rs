@@ -11,7 +11,7 @@ use super::groups::GROUPS_MAX;
 use super::responses::{self, refusal};
 use super::routes::Endpoint;
 use super::{Api, arguments, many_results, output, requests, validation};
-use crate::config::{Config, Settings};
+use crate::config::{Config, Storage};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, Response};
@@ -85,15 +85,10 @@ pub(crate) struct SharedApi {
 
 impl SharedApi {
     /// Returns `None` if the service uses its embedded store.
-    pub(crate) fn new(settings: &Settings, dispatcher: &mut Dispatcher, cx: &impl Context) -> Option<Self> {
-        let config = Arc::new(settings.config.clone());
+    pub(crate) fn new(config: Arc<Config>, dispatcher: &mut Dispatcher, cx: &impl Context) -> Option<Self> {
+        let Storage::Shared(shared) = &config.storage else { return None };
         let mut ids = cx.seed().stream("shared store");
-        let mut store = SharedStore::new(
-            settings.shared_store.as_ref()?,
-            config.clone(),
-            settings.log_warning,
-            ids.next_u64(),
-        );
+        let mut store = SharedStore::new(shared, config.clone(), ids.next_u64());
         store.configure(config.clone(), dispatcher);
         Some(Self {
             config,

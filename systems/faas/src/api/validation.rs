@@ -7,7 +7,6 @@ mod calls;
 mod field_errors;
 mod settings;
 
-pub(crate) use calls::{CallForm, call_form, call_forms};
 pub use calls::{Execute, batch, execute};
 pub(crate) use settings::{app_function, function_settings};
 
@@ -82,7 +81,7 @@ struct TaskIds<'b> {
 }
 
 /// Parses a list of at most `ids_max` task IDs, and the number of seconds to wait for the tasks.
-pub fn task_ids(body: &[u8], ids_max: usize) -> Result<(Vec<Uuid>, f64), ValidationError> {
+pub(crate) fn task_ids(body: &[u8], ids_max: usize) -> Result<(Vec<Uuid>, f64), ValidationError> {
     results(body, ids_max).map(|(ids, wait_s, _)| (ids, wait_s))
 }
 
@@ -111,14 +110,14 @@ pub fn path_id(text: &str, name: &str) -> Result<Uuid, ValidationError> {
 }
 
 /// Parses the query parameter `name` as a non-negative number of seconds.
-pub fn query_seconds(text: &str, name: &str) -> Result<f64, ValidationError> {
+pub(crate) fn query_seconds(text: &str, name: &str) -> Result<f64, ValidationError> {
     let seconds = text.trim().parse::<f64>().ok().filter(|seconds| seconds.is_finite() && *seconds >= 0.0);
     seconds
         .ok_or_else(|| FieldErrors::one(&["query", name], "value is not a valid float", "type_error.float"))
 }
 
 /// Parses the query parameter `name` as a non-negative integer.
-pub fn query_integer(text: &str, name: &str) -> Result<u64, ValidationError> {
+pub(crate) fn query_integer(text: &str, name: &str) -> Result<u64, ValidationError> {
     text.trim()
         .parse::<u64>()
         .map_err(|_| FieldErrors::one(&["query", name], "value is not a valid integer", "type_error.integer"))
@@ -126,7 +125,7 @@ pub fn query_integer(text: &str, name: &str) -> Result<u64, ValidationError> {
 
 /// Returns the error for a query parameter whose value is not one of `known`.
 #[must_use]
-pub fn query_word(name: &str, known: &str) -> ValidationError {
+pub(crate) fn query_word(name: &str, known: &str) -> ValidationError {
     FieldErrors::one(&["query", name], &format!("value is none of {known}"), "type_error.enum")
 }
 

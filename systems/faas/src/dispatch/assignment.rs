@@ -47,7 +47,7 @@ impl Dispatcher {
             // A prefetched task would count towards its function's concurrency limit without running.
             let is_limited = function.is_some_and(|function| function.settings.concurrency.is_some());
             let may_prefetch = !is_limited && !skipped.is_some_and(|skipped| skipped.precedes(rank));
-            let needs = Needs::new(function, call);
+            let needs = Needs::new(function);
             let conn = least_loaded(workers, needs, run_us.filter(|_| may_prefetch));
             let can_wait = conn.is_some() || workers.values().any(|worker| needs.are_met_by(worker.kind()));
             match conn.map(|conn| (conn, urgent.outranking(workers[&conn].kind(), rank))) {

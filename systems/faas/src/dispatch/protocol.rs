@@ -1,6 +1,6 @@
 //! The framed protocol between the service and its workers. It is not compatible with ZeroMQ.
 //!
-//! Each side first sends an 8-byte preamble, the *opening*: `RWFW`, the version (2 bytes, little-endian) and two zero bytes. Frames follow.
+//! Each side first sends an 8-byte preamble, the *opening*: `RWFW`, its version (2 bytes, little-endian) and two zero bytes. Frames follow.
 //! A frame consists of the body's length (4 bytes, little-endian), the kind (1 byte), three zero bytes and the body. Numbers in a body are
 //! little-endian. Text is UTF-8 with a 2-byte length prefix, and byte strings have a 4-byte length prefix. In the table, numbers in
 //! parentheses are sizes in bytes.
@@ -20,10 +20,11 @@
 //! | 11 and above | depends on the kind | [`Extension`]: labels, resumed tasks, environment variables and inputs |
 //!
 //! Long frames and data are sent in parts as the connection becomes writable, and other frames are interleaved with the
-//! parts. This keeps heartbeats flowing and lets the peer see progress. Kinds 9 and 10 need *version 2*, and higher
-//! kinds need *version 3*. The worker offers its version in its registration, and the service replies with the highest version that both
-//! support. That reply is the *welcome*: the ACK that accepts the registration. The opening always carries version 1, whichever version is
-//! negotiated.
+//! parts. This keeps heartbeats flowing and lets the peer see progress.
+//!
+//! The worker offers a version in its registration: [`VERSION`], or [`APP_VERSION`] if it serves an application. The service confirms it
+//! in the *welcome*, which is the ACK that accepts the registration. Each side refuses a peer with an older version. The opening's own
+//! version is always 1, so that a peer of any release can read that refusal.
 //!
 //! A worker in pull mode gets at most as many tasks as it has requested on this connection. A worker in push mode gets
 //! one task per free slot. If a function is short (it runs for at most a millisecond, or for up to 25 ms with a slow shared store), the
@@ -32,9 +33,9 @@
 //!
 //! Each connection is a *session*, identified by a random number that the service sends in its welcome. Each report carries a session
 //! number, and the service ignores the report unless that number is the connection's own. An old report therefore cannot be mistaken for
-//! the result of a later attempt, even across a restart of the service. Before version 3, a worker that loses its connection kills its
-//! running tasks and discards its reports. With version 3, the worker keeps its tasks and reports, and asks to move them into its next
-//! session: see [`Extension::Held`]. The service acknowledges such a worker's result only once the result is durable.
+//! the result of a later attempt, even across a restart of the service. A worker that loses its connection keeps its tasks and reports, and
+//! asks to move them into its next session: see [`Extension::Held`]. The service acknowledges a remote worker's result only once the result
+//! is durable.
 //!
 //! A frame is fully validated when it is read, so iterating over its tasks or reports cannot fail.
 
@@ -56,9 +57,10 @@ pub use registration::{Registration, WorkerMode};
 pub use report::{AttemptEnd, FailureKind, Report, ReportFrame, ReturnReason};
 pub use task::{Task, TaskFrame};
 pub use writer::{
-    write_cancel, write_heartbeat, write_no_task, write_opening, write_part_head, write_refusal,
-    write_registration, write_reports_ack, write_request, write_welcome,
+    write_cancel, write_heartbeat, write_opening, write_part_head, write_registration, write_reports_ack,
+    write_request, write_welcome,
 };
+pub(crate) use writer::{write_no_task, write_refusal};
 
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
@@ -68,27 +70,17 @@ use std::time::Duration;
 use wire::Outcome;
 
 /// The first bytes of an opening.
-pub const MAGIC: [u8; 4] = *b"RWFW";
+const MAGIC: [u8; 4] = *b"RWFW";
 
 /// The version in an opening.
-pub const VERSION: u16 = 1;
+const OPENING_VERSION: u16 = 1;
 
-/// The first protocol version that supports PART and DATA frames. It appears only in a registration or a welcome.
-pub const VERSION_WITH_PARTS: u16 = 2;
+/// The protocol version of a worker that runs pickled functions.
+pub const VERSION: u16 = 4;
 
-/// The first protocol version that supports [`Extension`] frames. It appears only in a registration or a welcome.
-pub const VERSION_WITH_EXTENSIONS: u16 = 3;
-
-/// The version whose workers report the classes of exceptions, and whose services apply retry filters and rate limits. It adds no frames.
-pub(crate) const VERSION_WITH_CLASSES: u16 = 4;
-
-/// The version with which only the workers of applications register. It adds no frames. Such a worker leaves a service that answers with a
-/// lower version, because that service would send it the tasks of other clients.
-pub(crate) const VERSION_WITH_APPS: u16 = 5;
-
-/// The version in which an application's worker receives the number of each task's retries, and may request a retry (see
-/// `functions/retry_filter.rs`).
-pub(crate) const VERSION_WITH_RETRIES: u16 = 6;
+/// The protocol version of an application's worker. Such a worker also receives the number of each task's retries, and may request a retry
+/// (see `functions/retry_filter.rs`).
+pub const APP_VERSION: u16 = 6;
 
 /// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
@@ -125,7 +117,7 @@ pub const ITEMS_MAX: usize = 1024;
 pub const TEXT_MAX: usize = 4096;
 
 /// The maximum bytes of a function's output in a report. The same limit applies to the traceback.
-pub const PRINTED_MAX: usize = 16 * 1024;
+pub(crate) const PRINTED_MAX: usize = 16 * 1024;
 
 /// The kind of a frame, as in its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,17 +134,7 @@ enum FrameKind {
     Data = 10,
 }
 
-/// A parsed frame of any version.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AnyFrame<'a> {
-    /// A frame of version 1 or 2.
-    Base(Frame<'a>),
-    /// A frame of a later version.
-    Extension(Extension<'a>),
-}
-
-/// A parsed frame of version 1 or 2, which borrows from the input buffer.
+/// A parsed frame, which borrows from the input buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
     /// The worker registers.
@@ -183,6 +165,8 @@ pub enum Frame<'a> {
     Part(&'a [u8]),
     /// The next bytes of a large argument or result.
     Data(DataPiece<'a>),
+    /// A frame about labels, resumed tasks, environment variables, inputs or output.
+    Extension(Extension<'a>),
 }
 
 /// Identifies one connection of a worker, from its welcome until it closes. The number is random, so that it is unique
@@ -199,7 +183,7 @@ pub enum Ack<'a> {
         heartbeat: Duration,
         /// The new session.
         session: Session,
-        /// The negotiated version, which is at least [`VERSION`].
+        /// The protocol version that the service has confirmed.
         version: u16,
     },
     /// The registration is refused for this reason. The service closes the connection.
@@ -253,7 +237,12 @@ pub struct Heartbeat {
     pub is_leaving: bool,
 }
 
-/// Reads an opening and returns the peer's version. A version newer than [`VERSION`] is an error.
+/// Returns the reason for refusing a `peer`, which is `"worker"` or `"service"`, with an older protocol version.
+pub(crate) fn too_old(peer: &str, version: u16) -> String {
+    format!("the {peer} is older than release 0.1.6 (it uses protocol version {version}): upgrade the {peer}")
+}
+
+/// Reads an opening and returns its version. An unknown version is an error.
 pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
     let no_opening = || Outcome::Fault("the peer is not faas: check the address".to_owned());
     // A port that requires TLS answers an unencrypted first message with an HTTP error.
@@ -270,8 +259,8 @@ pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
     };
     match u16::from_le_bytes([v0, v1]) {
         version if version == 0 || [r0, r1] != [0; 2] => no_opening(),
-        theirs if theirs > VERSION => Outcome::Fault(format!(
-            "the peer uses protocol version {theirs}, but this program supports only up to {VERSION}: upgrade this program"
+        theirs if theirs > OPENING_VERSION => Outcome::Fault(format!(
+            "the peer uses protocol version {theirs}, but this program supports only up to {OPENING_VERSION}: upgrade this program"
         )),
         value => Outcome::Done { value, used: OPENING },
     }
@@ -279,7 +268,7 @@ pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
 
 /// Consumes the next frame from `input`, after first consuming the opening if necessary. If the frame is incomplete,
 /// the caller must pass the outcome's `need` to [`Input::require`].
-pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Outcome<AnyFrame<'a>, String> {
+pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Outcome<Frame<'a>, String> {
     if !*has_opened {
         match read_opening(input.bytes()) {
             Outcome::Done { used, .. } => input.consume(used),
@@ -291,7 +280,7 @@ pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Ou
     if input.bytes().is_empty() {
         return Outcome::Partial { need: 0 };
     }
-    let outcome = read_any_frame(input.bytes());
+    let outcome = read_frame(input.bytes());
     if let Outcome::Done { used, .. } = outcome {
         input.consume(used);
     }
@@ -300,31 +289,12 @@ pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Ou
 
 /// Reads the first frame of `bytes`. If the header is complete but the body is not, the `need` of the returned
 /// [`Outcome::Partial`] is the length of the whole frame.
-pub fn read_any_frame(bytes: &[u8]) -> Outcome<AnyFrame<'_>, String> {
-    read_with(bytes, u8::MAX, |kind, body| {
-        if kind <= FrameKind::Data as u8 {
-            read_body(kind, body).map(AnyFrame::Base)
-        } else {
-            Extension::read(kind, body).map(AnyFrame::Extension)
-        }
-    })
-}
-
-/// Like [`read_any_frame`], but accepts only the frames of versions 1 and 2.
 pub fn read_frame(bytes: &[u8]) -> Outcome<Frame<'_>, String> {
-    read_with(bytes, FrameKind::Data as u8, read_body)
-}
-
-fn read_with<'a, T>(
-    bytes: &'a [u8],
-    kind_max: u8,
-    read_body: impl FnOnce(u8, BodyReader<'a>) -> Result<T, InvalidBody>,
-) -> Outcome<T, String> {
     let Some((&[l0, l1, l2, l3, kind, zeros @ ..], rest)) = bytes.split_first_chunk::<HEADER>() else {
         return Outcome::Partial { need: HEADER };
     };
     let length = u32::from_le_bytes([l0, l1, l2, l3]);
-    if zeros != [0; 3] || !(1..=kind_max).contains(&kind) {
+    if zeros != [0; 3] || kind == 0 {
         return Outcome::Fault("a frame has a malformed header".to_owned());
     }
     let is_piece = kind == FrameKind::Part as u8 || kind == FrameKind::Data as u8;
@@ -351,10 +321,11 @@ fn read_body(kind: u8, mut body: BodyReader<'_>) -> Result<Frame<'_>, InvalidBod
             return items(body).map(|reports| Frame::ResultReady { session, reports });
         }
         6 => match body.byte()? {
+            // Only a service of protocol version 1 sends this welcome. It is read so that the worker can name the cause of its refusal.
             0 => Frame::Ack(Ack::Welcome {
                 heartbeat: Duration::from_millis(body.u32()?.into()),
                 session: Session(body.u64()?),
-                version: VERSION,
+                version: OPENING_VERSION,
             }),
             1 => Frame::Ack(Ack::Refused(body.text()?)),
             2 => return items(body).map(|reports| Frame::Ack(Ack::Reports(reports))),
@@ -372,7 +343,8 @@ fn read_body(kind: u8, mut body: BodyReader<'_>) -> Result<Frame<'_>, InvalidBod
         }),
         8 => Frame::Cancel(body.uuid()?, body.u32()?),
         9 => return Ok(Frame::Part(body.0)),
-        _ => return DataPiece::read(body).map(Frame::Data),
+        10 => return DataPiece::read(body).map(Frame::Data),
+        _ => return Extension::read(kind, body).map(Frame::Extension),
     };
     body.end()?;
     Ok(frame)

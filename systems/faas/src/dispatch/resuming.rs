@@ -68,8 +68,8 @@ impl Worker {
 }
 
 impl Dispatcher {
-    /// Completes the registration of a worker that uses protocol version 3. For each attempt that the worker still holds, asks the task's
-    /// owner whether the attempt may continue.
+    /// Completes the registration of a worker. For each attempt that the worker still holds, asks the task's owner whether the attempt may
+    /// continue.
     pub(super) fn join(&mut self, conn: ConnId, labels: &[&str], cx: &mut impl Cx) {
         let Some(info) = self.workers.get_mut(&conn).and_then(|worker| worker.joining.take()) else { return };
         let is_remote = matches!(self.config.workers, Workers::External(_));
@@ -194,7 +194,8 @@ impl Dispatcher {
     /// Disconnects the workers that can resume their tasks with another service. This happens during an outage of the
     /// shared store, and during shutdown if the store is durable or shared. Returns when to call this again.
     pub(super) fn hand_off(&mut self, cx: &mut impl Cx) -> Option<Instant> {
-        if let Some(deadline) = self.shutdown_by.filter(|_| self.config.is_durable || self.has_shared_store) {
+        if let Some(deadline) = self.shutdown_by.filter(|_| self.config.is_durable() || self.has_shared_store)
+        {
             let delay = HAND_OFF_DELAY.min(deadline.since(cx.now()) / 2);
             let latest = self.stopping.deadline().unwrap_or(deadline);
             self.resuming.hand_off_at.get_or_insert(latest.min(cx.now() + delay));

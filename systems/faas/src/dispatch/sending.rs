@@ -188,9 +188,10 @@ fn send_tasks(
                 code: code.map(|function| &*function.code),
                 payload: &task.call.payload,
                 data: &hashes(&task.call.data),
-                reads_data: task.call.options.reads_data && worker.sender.takes_data(),
+                reads_data: task.call.options.reads_data,
+                retried: worker.is_app().then_some(task.retried),
             };
-            frame.push_with_retried(&sent, worker.sender.knows_retries().then_some(task.retried));
+            frame.push(&sent);
             if frame.length() > FRAME_BYTES {
                 break;
             }

@@ -1,19 +1,20 @@
 //! Frames that workers send: registrations, requests for tasks, reports, heartbeats.
 
 use super::protocol::{
-    self, AnyFrame, AttemptEnd, Extension, FailureKind, Frame, Registration, Report, ReturnReason, Session,
-    next_frame, read_whole,
+    self, APP_VERSION, AttemptEnd, Extension, FailureKind, Frame, Registration, Report, ReturnReason,
+    Session, VERSION, next_frame, read_whole, too_old,
 };
 use super::worker_registry::{Worker, WorkerInfo};
 use super::{Dispatcher, LeaseEvent};
+use crate::apps;
 use crate::config::FailureFormat;
 use crate::data::{self, DataId, add_piece};
 use crate::functions::{RETRY_REQUEST, split_classes};
 use crate::live_output::OutputPiece;
 use crate::message::Cx;
+use crate::pickle::{self, ErrorClass};
 use crate::task_routes::Sender;
 use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput};
-use crate::{apps, pickle};
 use machine::{Address, Blob, ConnId, Context, Input, User};
 use std::net::SocketAddr;
 use web::Login;
@@ -81,11 +82,7 @@ impl Dispatcher {
         self.lose_worker(conn, why, cx);
     }
 
-    fn on_frame(&mut self, conn: ConnId, frame: AnyFrame<'_>, cx: &mut impl Cx) -> Result<(), String> {
-        let frame = match frame {
-            AnyFrame::Base(frame) => frame,
-            AnyFrame::Extension(frame) => return self.on_extension(conn, frame, cx),
-        };
+    fn on_frame(&mut self, conn: ConnId, frame: Frame<'_>, cx: &mut impl Cx) -> Result<(), String> {
         let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
         let is_registered = worker.info.is_some() || worker.joining.is_some();
         match frame {
@@ -135,6 +132,7 @@ impl Dispatcher {
                     self.store.add_data(id, bytes, cx);
                 }
             }
+            Frame::Extension(frame) => return self.on_extension(conn, frame, cx),
             Frame::NewTask(_) | Frame::NoTask | Frame::Ack(_) | Frame::Cancel(..) => {
                 return Err("only the service may send this kind of frame".to_owned());
             }
@@ -144,9 +142,6 @@ impl Dispatcher {
 
     fn on_extension(&mut self, conn: ConnId, frame: Extension<'_>, cx: &mut impl Cx) -> Result<(), String> {
         let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
-        if !worker.sender.takes_extensions() {
-            return Err("this kind of frame needs a registration with protocol version 3".to_owned());
-        }
         match frame {
             Extension::Held(_) | Extension::Join { .. } if worker.joining.is_none() => {
                 return Err("a worker may register only once".to_owned());
@@ -181,31 +176,28 @@ impl Dispatcher {
         let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
         let field =
             (!registration.token.is_empty()).then(|| format!("Bearer {}", registration.token).into_bytes());
-        let login = self.logins.check(&config.tokens, field.as_deref(), worker.from, cx.now());
+        let login = self.logins.check(&config.access.tokens, field.as_deref(), worker.from, cx.now());
         if login == Login::LockedOut {
             return Err("too many wrong tokens came from its address: try again in a minute".to_owned());
         }
-        if login != Login::Full && !config.tokens.is_empty() {
+        if login != Login::Full && !config.access.tokens.is_empty() {
             return Err("its token is not in the service's --auth-file; give the worker a valid one in its own --auth-file".to_owned());
         }
-        let is_open = config.allows_other_users || !config.tokens.is_empty();
+        let is_open = config.access.allows_other_users || !config.access.tokens.is_empty();
         if !is_open && cx.user(conn) == User::Other {
             return Err("the worker belongs to another user, so it needs a token: see --auth-file".to_owned());
         }
         let version = registration.version;
-        if version >= protocol::VERSION_WITH_APPS && config.tokens.is_empty() {
+        if version != VERSION && version != APP_VERSION {
+            return Err(too_old("worker", version));
+        }
+        if version == APP_VERSION && config.access.tokens.is_empty() {
             return Err(apps::NEEDS_TOKENS.to_owned());
         }
-        worker.sender.set_version(version);
-        if worker.sender.takes_extensions() {
-            if is_turning_away {
-                return Err("the service cannot reach its store".to_owned());
-            }
-            worker.joining = Some(WorkerInfo::from(registration));
-        } else {
-            worker.admit(WorkerInfo::from(registration), &[]);
-            self.workers_changed = true;
+        if is_turning_away {
+            return Err("the service cannot reach its store".to_owned());
         }
+        worker.joining = Some(WorkerInfo::from(registration));
         let mut frame = Vec::new();
         protocol::write_welcome(&mut frame, config.limits.heartbeat_timeout / 3, worker.session, version);
         cx.write(conn, &frame);
@@ -236,7 +228,7 @@ impl Dispatcher {
                 let function = lease.function.and_then(|id| self.store.functions.get(id));
                 let is_needed = if names.starts_with(RETRY_REQUEST) {
                     // A sandboxed task must not be able to exceed the retries that its caller has allowed.
-                    worker.sender.knows_retries()
+                    worker.is_app()
                 } else {
                     function.is_none_or(|function| !function.settings.retry_filter.is_empty())
                 };
@@ -306,7 +298,7 @@ impl Dispatcher {
         let sentence =
             format!("a part of the result has more than {length_max} bytes ({option}), or was lost");
         let (message, exception) =
-            (&*format!("ValueError: {sentence}"), &*pickle::exception("ValueError", &sentence));
+            (&*format!("ValueError: {sentence}"), &*pickle::exception(ErrorClass::Value, &sentence));
         let end = AttemptEnd::Failed { kind: FailureKind::Result, message, exception };
         self.on_report(conn, &Report { end, data: &[], ..*report }, cx);
     }

@@ -1,7 +1,7 @@
 //! The workers that are connected to one core: their capacity, their leases, and which of them gets the next task.
 
 use super::acknowledgements::UnackedResults;
-use super::protocol::{FrameParts, FrameSender, Registration, Session, WorkerMode};
+use super::protocol::{APP_VERSION, FrameParts, FrameSender, Registration, Session, WorkerMode};
 use super::reserve::Reserve;
 use crate::data::{DataId, IncomingData};
 use crate::tasks::{Attempt, LeasedTask, Owner};
@@ -23,7 +23,7 @@ pub(crate) struct Worker {
     pub(super) session: Session,
     /// Set once the worker has registered.
     pub info: Option<WorkerInfo>,
-    /// With protocol version 3, a worker completes its registration with a `Join` frame. This field holds the registration until then.
+    /// A worker completes its registration with a `Join` frame. This field holds the registration until then.
     pub(super) joining: Option<WorkerInfo>,
     kind: WorkerKind,
     /// Whether the worker outlives this service, and keeps its tasks when it loses the connection.
@@ -81,8 +81,8 @@ pub(crate) struct Worker {
 #[derive(Clone, Debug)]
 pub(crate) struct WorkerInfo {
     pub id: Uuid,
-    /// The protocol version.
-    pub version: u16,
+    /// Whether the worker serves an application.
+    pub is_app: bool,
     pub mode: WorkerMode,
     /// How many tasks run at once.
     pub slots: u32,
@@ -101,7 +101,7 @@ impl From<&Registration<'_>> for WorkerInfo {
     fn from(registration: &Registration<'_>) -> Self {
         Self {
             id: registration.worker,
-            version: registration.version,
+            is_app: registration.version == APP_VERSION,
             mode: registration.mode,
             slots: registration.slots.into(),
             window: registration.window.into(),
@@ -191,9 +191,12 @@ impl Worker {
     /// Completes the worker's registration.
     pub(super) fn admit(&mut self, info: WorkerInfo, labels: &[&str]) {
         let labels = BTreeSet::from_iter(labels).into_iter().map(ToString::to_string).collect();
-        self.kind =
-            WorkerKind { python: minor_version(&info.python).to_owned(), version: info.version, labels };
+        self.kind = WorkerKind { python: minor_version(&info.python).to_owned(), labels };
         self.info = Some(info);
+    }
+
+    pub(super) fn is_app(&self) -> bool {
+        self.info.as_ref().is_some_and(|info| info.is_app)
     }
 
     pub(crate) fn kind(&self) -> &WorkerKind {

@@ -40,7 +40,7 @@ impl Store {
     /// [`TaskResult::value_data`](crate::tasks::TaskResult::value_data).
     pub(crate) fn detach_value(&mut self, result: &mut AttemptResult, cx: &mut impl Context) {
         let lengths = LARGE_RESULT_BYTES..=self.config.limits.data_length_max();
-        if self.config.is_durable && lengths.contains(&result.value.len()) {
+        if self.config.is_durable() && lengths.contains(&result.value.len()) {
             let value = core::mem::replace(&mut result.value, Blob::from(Vec::new()));
             let id = DataId(Sha256::digest(&value).into());
             result.data = result.data.iter().copied().chain([id]).collect();
@@ -221,7 +221,7 @@ impl Store {
             self.data.renew(&id, cx.now());
             self.send_data(None, id);
         }
-        if self.core == DATA_CORE && self.config.is_durable {
+        if self.core == DATA_CORE && self.config.is_durable() {
             cx.blob_store(BlobRequest::List);
         }
     }

@@ -13,6 +13,7 @@ use super::Store;
 use super::record::Record;
 use crate::data::{hashes, ids};
 use crate::message::{ArchivedPipelineMessage, Message, PipelineMessage, SubmissionMessage, pack, unpack};
+use crate::pickle::ErrorClass;
 use crate::tasks::{Outcome, TaskOutput, TaskResult};
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -247,7 +248,7 @@ impl Store {
                     continue;
                 }
                 let error = format!("input task {id} does not exist, because its submission was interrupted");
-                let failure = self.failure(Outcome::Failed, "RuntimeError", &error, cx);
+                let failure = self.failure(Outcome::Failed, ErrorClass::Runtime, &error, cx);
                 self.send_to_watchers(id, &TaskResult { cause: Some(Box::new(id)), ..failure });
             }
         }

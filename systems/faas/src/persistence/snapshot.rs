@@ -47,7 +47,7 @@ enum SnapshotStage {
 impl Store {
     /// Begins a snapshot if one is due, or continues the snapshot in progress. Returns when to call this again.
     pub(crate) fn continue_snapshot(&mut self, cx: &mut impl Context) -> Option<Instant> {
-        if !self.config.is_durable || !self.log.takes_records() {
+        if !self.config.is_durable() || !self.log.takes_records() {
             return None;
         }
         match &mut self.snapshot.stage {

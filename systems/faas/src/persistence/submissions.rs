@@ -149,7 +149,7 @@ impl Store {
         let links = call.links.clone();
         self.tasks.accept(id, call, accepted);
         self.tasks.record_arrival(id, cx.now());
-        if self.config.is_durable {
+        if self.config.is_durable() {
             self.reservations.on_accepted(id, &self.tasks, &mut self.log, cx);
         }
         if is_delayed {

@@ -5,10 +5,14 @@ from __future__ import annotations
 import contextlib
 import importlib
 import os
+import re
 import sys
 import threading
 from collections.abc import Iterator
 from typing import Any
+
+# The oldest release of the package `ringwise` whose applications this worker can serve.
+CLIENT_VERSION_MIN = (0, 1, 6)
 
 
 def load(target: str) -> Any:
@@ -24,21 +28,24 @@ def load(target: str) -> Any:
         close_django_connections()
         warn_of_celery_settings()
         app.task_contexts.insert(0, FreshDjangoConnections().around_task)
-    if hasattr(app, "set_current"):  # An import or a task may create another application.
-        app.set_current()
+    app.set_current()  # An import or a task may create another application.
     return app
 
 
 def periodic_tasks(app: Any) -> list[dict[str, Any]]:
-    """Describes the periodic tasks for `worker/schedule.rs`. An older client has none."""
-    return [entry.describe(app) for entry in getattr(app, "periodic_tasks", {}).values()]
+    """Describes the periodic tasks for `worker/schedule.rs`."""
+    return [entry.describe(app) for entry in app.periodic_tasks.values()]
 
 
 def find(target: str) -> Any:
     module_name, _, name = target.partition(":")
     module = importlib.import_module(module_name)
     values = [getattr(module, name)] if name else vars(module).values()
-    app_type = importlib.import_module("ringwise").App
+    client = importlib.import_module("ringwise")
+    if tuple(map(int, re.findall(r"\d+", client.__version__))) < CLIENT_VERSION_MIN:
+        oldest = ".".join(map(str, CLIENT_VERSION_MIN))
+        raise ImportError(f"the package ringwise is release {client.__version__}: upgrade it to {oldest} or later")
+    app_type = client.App
     apps = {value for value in values if issubclass(type(value), app_type)}  # `isinstance` would evaluate lazy objects.
     if len(apps) != 1:
         raise LookupError(f"{target} has {len(apps)} instances of ringwise.App: name one as MODULE:NAME")

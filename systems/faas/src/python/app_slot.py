@@ -25,7 +25,7 @@ from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, RAISED, RESULT, End
 from .slot import LATER, awaited, failure
 from .soft_limit import SoftLimit
 
-RUNS_ATTEMPTS = True  # The client's running.py recognizes an older worker by the absence of this name.
+RUNS_ATTEMPTS = True  # The client of release 0.1.6 refuses a worker without this name.
 
 
 class AppSlot:
@@ -93,18 +93,17 @@ class AppSlot:
                 for context in self.app.task_contexts:
                     contexts.enter_context(context())
                 args, kwargs = load_arguments(task.payload)
-                if hasattr(function, "_attempt"):  # An older client registers plain functions.
-                    publish = functools.partial(self.publish, task, function)
-                    attempt = function._attempt(task_id, task.retried, args, kwargs, publish)
-                    contexts.enter_context(attempt)
-                    if function.soft_time_limit:
-                        limit = SoftLimit(function.soft_time_limit, function.SoftTimeLimitExceeded)
-                        contexts.enter_context(limit)
+                publish = functools.partial(self.publish, task, function)
+                attempt = function._attempt(task_id, task.retried, args, kwargs, publish)
+                contexts.enter_context(attempt)
+                if function.soft_time_limit:
+                    limit = SoftLimit(function.soft_time_limit, function.SoftTimeLimitExceeded)
+                    contexts.enter_context(limit)
                 value = self.finished(function(*args, **kwargs), limit)
             if attempt and attempt.retry:  # One of the application's contexts has suppressed it.
                 raise attempt.retry
         except Unloadable as error:
-            return failure(ARGUMENTS, f"the arguments cannot be loaded: {error}"), error, None
+            return failure(ARGUMENTS, f"the arguments cannot be loaded: {error}", mark="broken"), error, None
         except BaseException as error:
             ran_ns = time.perf_counter_ns() - begun
             if not (attempt and attempt.retry):
@@ -136,4 +135,4 @@ def completed(value: Any, ran_ns: int) -> Ended:
         return Ended(COMPLETED, 0, "", pickle.dumps(value, PROTOCOL), ran_ns)
     except BaseException as error:
         message = f"the result, of type {type(value).__name__}, cannot be pickled: {message_of(error)}"
-        return failure(RESULT, message, ran_ns)
+        return failure(RESULT, message, ran_ns, mark="unpicklable")

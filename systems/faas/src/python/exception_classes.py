@@ -8,7 +8,7 @@ NAMES_BYTES_MAX = 16 * 1024
 def classes_prefix(error: BaseException) -> bytes:
     """Returns pickle opcodes that push the names of the classes and discard them again.
 
-    The service removes these opcodes from the pickled exception. An older service keeps them, which has no effect.
+    The service removes these opcodes from the pickled exception.
     """
     try:
         text = "\n".join([f"{each.__module__}.{each.__qualname__}" for each in type(error).__mro__[:-1]])

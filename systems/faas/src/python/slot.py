@@ -81,8 +81,12 @@ def awaited(value: Any, run: Callable[[Any], Any]) -> Any:
     return list(value) if isinstance(value, types.GeneratorType) else run(items_of(value))
 
 
-def failure(kind: int, message: str, ran_ns: int = 0, error: type[Exception] = RuntimeError) -> Ended:
-    return Ended(FAILED, kind, message, pickle.dumps(error(message), PROTOCOL), ran_ns)
+def failure(kind: int, message: str, ran_ns: int = 0, error: type[Exception] = RuntimeError, mark: str = "") -> Ended:
+    """Returns a failure that the function has not raised. The client's pool_errors.py chooses a type by `mark`."""
+    exception = error(message)
+    if mark:
+        vars(exception).update(_ringwise_failure=mark)
+    return Ended(FAILED, kind, message, pickle.dumps(exception, PROTOCOL), ran_ns)
 
 
 class Loaded(NamedTuple):
@@ -294,7 +298,7 @@ class Slot:
                     VARIABLES.apply(offer)
         except Unloadable as error:
             message = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
-            return failure(FUNCTION, self.with_limit(message, error))
+            return failure(FUNCTION, self.with_limit(message, error), mark="broken")
         function, pickler, main = known[:3]
         try:
             if task.data or task.inputs:
@@ -302,7 +306,7 @@ class Slot:
             else:
                 args, kwargs = load_arguments(task.payload, loads)
         except Unloadable as error:
-            return failure(ARGUMENTS, self.with_limit(f"the arguments cannot be loaded: {error}", error))
+            return failure(ARGUMENTS, self.with_limit(f"the arguments cannot be loaded: {error}", error), mark="broken")
         if PROJECT.problem:  # An import has caught the exception.
             return failure(FUNCTION, PROJECT.problem)
         names = {"__name__": "__main__", "__builtins__": builtins}
@@ -335,7 +339,7 @@ class Slot:
         except BaseException as error:
             self.retires = isinstance(error, MemoryError)
             message = f"the result, of type {type(value).__name__}, cannot be pickled: {message_of(error)}"
-            return failure(RESULT, self.with_limit(message, error), ran)
+            return failure(RESULT, self.with_limit(message, error), ran, mark="unpicklable")
 
     def initialize(self, pickled: bytes) -> Ended | None:
         """Runs the client's initializer. If it fails, returns the task's outcome and retires the slot."""

@@ -187,6 +187,7 @@ pub(super) fn eviction_warning(info: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn versions_are_compared_as_numbers() {
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!(Problem::from("knows no master named BUSY").condition, Condition::Other);
         let wrapped =
             Failure::from_error("ERR Error running script: @user_script:1: -READONLY You can't write");
-        assert!(matches!(wrapped, Failure::Misconfigured(Problem { condition: Condition::Replica, .. })));
+        assert_matches!(wrapped, Failure::Misconfigured(Problem { condition: Condition::Replica, .. }));
     }
 
     #[test]
@@ -210,7 +211,7 @@ mod tests {
         let unknown = Failure::from_error("ERR unknown command 'AUTH', with args beginning with: 'secret'");
         assert_eq!(unknown, Failure::Misconfigured("replied: ERR unknown command 'AUTH'".into()));
         for error in ["ERR max number of clients reached", "LOADING Redis is loading the dataset in memory"] {
-            assert!(matches!(Failure::from_error(error), Failure::Transient(_)), "{error}");
+            assert_matches!(Failure::from_error(error), Failure::Transient(_), "{error}");
         }
     }
 }

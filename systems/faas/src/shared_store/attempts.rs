@@ -12,6 +12,7 @@ use crate::data::DataId;
 use crate::dispatch::{Dispatcher, LeaseEvent};
 use crate::message::Cx;
 use crate::persistence::Store;
+use crate::pickle::ErrorClass;
 use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput, given_up};
 use crate::uuid::Uuid;
 use machine::Instant;
@@ -204,7 +205,7 @@ impl Attempts {
                 Report::Event(LeaseEvent::Lost(_, reason)) => {
                     let limit = config.limits.retries.attempts_max;
                     begin("lost")
-                        .failure("RuntimeError", &given_up(limit, limit, reason), config)
+                        .failure(ErrorClass::ProcessEnded, &given_up(limit, limit, reason), config)
                         .text(reason)
                 }
                 Report::Event(LeaseEvent::Output(piece)) => {

@@ -4,11 +4,11 @@ use super::records::{write_call, write_function};
 use super::script::{Operation, Reply};
 use crate::config::Config;
 use crate::data::DataId;
-use crate::dispatch::protocol::{VERSION, VERSION_WITH_CLASSES, VERSION_WITH_EXTENSIONS};
+use crate::dispatch::protocol::VERSION;
 use crate::functions::Function;
+use crate::pickle::ErrorClass;
 use crate::tasks::{Call, CallOptions, Full, Submission};
 use crate::uuid::Uuid;
-use crate::worker_kinds::Needs;
 use machine::{Rng, Seed};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -74,13 +74,6 @@ impl Operation {
         let mut record = Vec::new();
         write_function(function, &mut record);
         let settings = &function.settings;
-        let level = if settings.are_extended() {
-            VERSION_WITH_CLASSES
-        } else if settings.env.is_empty() {
-            VERSION
-        } else {
-            VERSION_WITH_EXTENSIONS
-        };
         Self::new("register")
             .text(id)
             .flag(may_reuse)
@@ -89,7 +82,7 @@ impl Operation {
             .text(&function.name)
             .joined(&function.python)
             .joined(&settings.queue)
-            .text(level)
+            .text(VERSION)
             .text(settings.concurrency.unwrap_or(0))
             .text(description)
             .joined(settings.rate_limit.as_ref().map(|limit| limit.interval_us))
@@ -109,7 +102,7 @@ impl Operation {
     /// Cancels tasks. The reply contains the number of `ids` that exist, followed by the IDs of the tasks that were cancelled.
     pub(crate) fn cancel(ids: &[Uuid], only_queued: bool, config: &Config) -> Self {
         let operation = Self::new("cancel").joined(ids).flag(only_queued);
-        operation.failure("concurrent.futures.CancelledError", "the task was cancelled", config)
+        operation.failure(ErrorClass::Cancelled, "the task was cancelled", config)
     }
 
     /// Retries a failed or dead task. The reply is `ok`, `not_retriable` or `unknown`.
@@ -126,13 +119,11 @@ impl Operation {
 /// Returns the properties of a call that the store's Lua script needs, or `None` if they all have their defaults.
 fn options(call: &Call) -> Option<Value> {
     let CallOptions { retries, retry_delay_ms, delay_ms, priority, .. } = call.options;
-    let level = Needs::new(None, call).version;
     let numbers = [
         ("priority", i64::from(priority)),
         ("retries", retries.into()),
         ("retry_delay", i64::from(retry_delay_ms) * 1000),
         ("delay", delay_ms.cast_signed() * 1000),
-        ("level", if level > VERSION { level.into() } else { 0 }),
     ];
     let mut options = object(numbers.map(|(name, number)| (name, (number != 0).then_some(number))));
     if !call.data.is_empty() {

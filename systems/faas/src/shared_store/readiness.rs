@@ -30,7 +30,7 @@ impl SharedStore {
         if let Some(error) =
             error.as_ref().filter(|_| error != self.readiness.error && self.redis().is_connected())
         {
-            (self.log_warning)(&error.sentence);
+            (self.config.log_warning)(&error.sentence);
         }
         // An exchange uses more commands than the probe, so it may fail alone. It is retried until it succeeds.
         let problem = error.as_ref().or(self.error.as_ref());

@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::data::{self, DataId};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::functions::{Function, FunctionSettings};
+use crate::pickle::ErrorClass;
 use crate::tasks::{AttemptResult, Call, CallOptions, Links, Outcome, TaskOutput, TaskResult, failure};
 use machine::{Blob, Instant};
 use std::sync::Arc;
@@ -75,7 +76,7 @@ impl Operation {
     }
 
     /// Like `result`, for a task that the service ends with an exception of `class`.
-    pub(super) fn failure(self, class: &str, message: &str, config: &Config) -> Self {
+    pub(super) fn failure(self, class: ErrorClass, message: &str, config: &Config) -> Self {
         let output = TaskOutput { error: message.into(), ..TaskOutput::default() };
         self.result_parts([0, 0], &output, &[], &failure(config.compatibility.failure_format, class, message))
     }

@@ -2,6 +2,7 @@
 //! task waits.
 
 use super::script::Reply;
+use crate::dispatch::protocol::VERSION;
 use crate::summary::Summary;
 use crate::worker_kinds::{Needs, WorkerKind};
 use serde::{Deserialize, Serialize};
@@ -33,14 +34,14 @@ impl From<Reply> for WorkerList {
 /// A `WorkerKind` as the store's Lua script reads it.
 #[derive(Serialize, Deserialize)]
 struct Kind {
+    /// The protocol version. A service of release 0.1.6 gives a task only to a kind whose level is at least that of the task's route.
     level: u16,
     python: String,
     labels: Vec<String>,
 }
 
 pub(super) fn encode_kinds<'a>(kinds: impl Iterator<Item = &'a WorkerKind>) -> String {
-    let kinds =
-        kinds.cloned().map(|WorkerKind { python, version, labels }| Kind { level: version, python, labels });
+    let kinds = kinds.cloned().map(|WorkerKind { python, labels }| Kind { level: VERSION, python, labels });
     serde_json::to_string(&kinds.collect::<Vec<_>>()).unwrap_or_default()
 }
 
@@ -65,14 +66,11 @@ pub(super) fn read_summary(mut reply: Reply) -> Summary {
 
 fn read_kinds(reply: Reply) -> Vec<WorkerKind> {
     let lists = reply.each(Reply::bytes).filter_map(|json| serde_json::from_slice::<Vec<Kind>>(&json).ok());
-    lists
-        .flatten()
-        .map(|Kind { level, python, labels }| WorkerKind { python, version: level, labels })
-        .collect()
+    lists.flatten().map(|Kind { python, labels, .. }| WorkerKind { python, labels }).collect()
 }
 
 fn explain(route: &str, kinds: &[WorkerKind]) -> Option<String> {
-    let (version, python, label): (u16, String, String) = serde_json::from_str(route).ok()?;
+    let (_level, python, label): (u16, String, String) = serde_json::from_str(route).ok()?;
     let [python, queue] = [&python, &label].map(|text| (!text.is_empty()).then_some(text.as_str()));
-    Needs { python, queue, version }.explain(kinds)
+    Needs { python, queue }.explain(kinds)
 }

@@ -61,16 +61,14 @@ impl Tasks {
     /// Adds a task to the queue, and returns its key in the queue.
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
         let group = self.queue_group(call.function);
-        // Workers with an older protocol version cannot run tasks that take other tasks' results as inputs. Such tasks get a separate queue
-        // group, so that they do not block the other tasks of their function.
-        let item = self.queue.add(group + u32::from(call.has_inputs()), key.to_bits());
+        let item = self.queue.add(group, key.to_bits());
         if call.options.priority != 0 {
             self.queue.prioritize(item, call.options.priority);
         }
         item
     }
 
-    /// Returns the first queue group of a function. Clients may create any number of functions over time, so this
+    /// Returns the queue group of a function. Clients may create any number of functions over time, so this
     /// occasionally removes the entries of functions that have no tasks.
     fn queue_group(&mut self, function: Uuid) -> u32 {
         if self.queue_groups.len() > 2 * self.tasks.len() + SPARE_QUEUE_GROUPS {
@@ -91,7 +89,7 @@ impl Tasks {
     #[allow(clippy::disallowed_methods, reason = "the groups are collected into a sorted set")]
     fn unused_queue_group(&mut self) -> u32 {
         loop {
-            self.last_queue_group = self.last_queue_group.wrapping_add(2);
+            self.last_queue_group = self.last_queue_group.wrapping_add(1);
             if self.last_queue_group == 0 {
                 self.old_queue_groups = self.queue_groups.values().copied().collect();
             }
@@ -279,8 +277,8 @@ mod tests {
     #[test]
     fn queue_groups_in_use_are_skipped_after_the_numbers_wrap() {
         let mut tasks = Tasks::default();
-        assert_eq!(tasks.queue_group(Uuid(0)), 2);
-        tasks.last_queue_group = u32::MAX - 3;
-        assert_eq!([1, 2, 3, 0].map(|function| tasks.queue_group(Uuid(function))), [u32::MAX - 1, 0, 4, 2]);
+        assert_eq!(tasks.queue_group(Uuid(0)), 1);
+        tasks.last_queue_group = u32::MAX - 1;
+        assert_eq!([1, 2, 3, 0].map(|function| tasks.queue_group(Uuid(function))), [u32::MAX, 0, 2, 1]);
     }
 }

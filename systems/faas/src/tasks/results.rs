@@ -7,7 +7,7 @@ use super::Tasks;
 use super::task::{LeaseHolder, Outcome, Stage, Task, TaskResult, Times};
 use crate::config::FailureFormat;
 use crate::data::DataId;
-use crate::pickle;
+use crate::pickle::{self, ErrorClass};
 use crate::uuid::Uuid;
 use machine::{Blob, Instant, Now, WallTime};
 use state::queue::State;
@@ -122,7 +122,7 @@ impl Tasks {
 
 /// Builds the result value for a task that the service, rather than a worker, has marked as failed. Depending on
 /// `format`, the value is a pickled exception of `class` or a pickled string.
-pub(crate) fn failure(format: FailureFormat, class: &str, message: &str) -> Blob {
+pub(crate) fn failure(format: FailureFormat, class: ErrorClass, message: &str) -> Blob {
     Blob::from(match format {
         FailureFormat::Exception => pickle::exception(class, message),
         FailureFormat::Text => pickle::text(message),

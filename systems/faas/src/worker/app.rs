@@ -18,7 +18,7 @@ impl App {
     /// Returns the settings line with which the zygote imports the application, describes it on standard output, and exits.
     #[must_use]
     pub fn description_request(&self, config: &Config) -> String {
-        let (app, pythonpath) = (&self.target, &config.pythonpath);
+        let (app, pythonpath) = (&self.target, &config.python.path);
         format!(
             "{}\n",
             json!({ "app": app, "describe": true, "pythonpath": pythonpath, "modules": python::MODULES })

@@ -11,28 +11,58 @@ use std::sync::Arc;
 /// The configuration of a worker.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// How the worker gets tasks.
-    pub mode: WorkerMode,
-    /// How many tasks run at once, each in a process of its own.
-    pub slots: u16,
-    /// The address of the service.
-    pub service: Address,
+    /// The addresses of the service, of which there must be at least one. The worker tries the next address when it loses the service.
+    pub services: Vec<Address>,
     /// The authentication token. It is empty if none is required.
     pub token: Box<str>,
-    /// The Python interpreter that runs functions.
-    pub python: Box<str>,
-    /// Modules that Python imports before it forks slots.
-    pub preload: Vec<Box<str>>,
-    /// Directories to search for modules before Python's own.
-    pub pythonpath: Vec<Box<str>>,
+    /// How the worker gets tasks.
+    pub mode: WorkerMode,
+    /// The worker's labels, each of which names a queue. The worker runs the functions that were registered with one of these queues or
+    /// with no queue. The service refuses a worker with more than [`ITEMS_MAX`](crate::protocol::ITEMS_MAX) labels.
+    pub labels: Vec<Box<str>>,
+    /// The worker's own process ID, which it reports to the service.
+    pub pid: u32,
+
+    /// How many tasks run at once, each in a process of its own.
+    pub slots: u16,
+    /// A slot's process is replaced after it has run this many tasks.
+    pub tasks_per_process_max: Option<NonZeroUsize>,
+    /// The Python that runs functions.
+    pub python: Interpreter,
+    /// The restrictions on functions.
+    pub sandbox: Sandbox,
+    /// The application that the worker serves, without a sandbox. If it is set, `labels` must come from [`App::labels`].
+    pub app: Option<App>,
+
     /// The worker's directory, which holds the socket for slots and a subdirectory for each slot.
     pub directory: Box<str>,
     /// Provides access to the files in `directory`.
     pub files: Arc<dyn Files>,
     /// The size limit of the cache of large arguments in `directory`, in bytes, or 0 for no limit.
     pub data_bytes_max: u64,
+
+    /// Writes a line to the operator's log.
+    pub log_line: fn(&str),
+    /// Writes a warning to the operator's log.
+    pub log_warning: fn(&str),
+}
+
+/// A Python interpreter and its modules.
+#[derive(Clone, Debug)]
+pub struct Interpreter {
+    /// The name or path of the executable.
+    pub program: Box<str>,
+    /// Modules that Python imports before it forks slots.
+    pub preload: Vec<Box<str>>,
+    /// Directories to search for modules before Python's own.
+    pub path: Vec<Box<str>>,
+}
+
+/// The restrictions on the processes that run functions.
+#[derive(Clone, Debug, Default)]
+pub struct Sandbox {
     /// The resource limits of each slot.
-    pub slot_limits: SlotLimits,
+    pub limits: SlotLimits,
     /// Whether functions may use the network.
     pub is_networked: bool,
     /// Directories that functions may read, in addition to the world-readable ones.
@@ -43,54 +73,10 @@ pub struct Config {
     pub is_unrestricted: bool,
     /// The first of 65,536 user IDs for slots. If it is 0, a range above 1,000,000,000 is chosen.
     pub user_base: u32,
-    /// The worker's own process id.
-    pub pid: u32,
-    /// Writes a line to the operator's log.
-    pub log_line: fn(&str),
-}
-
-/// A [`Config`] with further settings. Create it with `Settings::from`, and run it as `Worker<Settings>`.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Settings {
-    /// The basic configuration.
-    pub config: Config,
-    /// The addresses that the worker tries, in order, when it loses the service at [`Config::service`].
-    pub other_services: Vec<Address>,
-    /// The worker's labels, each of which names a queue. The worker runs the functions that were registered with one of these queues or
-    /// with no queue. The service refuses a worker with more than [`ITEMS_MAX`](crate::dispatch::protocol::ITEMS_MAX) labels.
-    pub labels: Vec<Box<str>>,
-    /// The application that the worker serves. If it is set, `labels` must come from `App::labels`.
-    #[doc(hidden)]
-    pub app: Option<App>,
-    /// The periodic tasks of the application.
-    #[doc(hidden)]
-    pub schedules: Vec<Schedule>,
-    /// A slot's process is replaced after it has run this many tasks.
-    #[doc(hidden)]
-    pub tasks_per_process_max: Option<NonZeroUsize>,
-    /// Writes a warning to the operator's log.
-    #[doc(hidden)]
-    pub log_warning: fn(&str),
-}
-
-impl From<Config> for Settings {
-    fn from(config: Config) -> Self {
-        Self {
-            log_warning: config.log_line,
-            config,
-            other_services: Vec::new(),
-            labels: Vec::new(),
-            app: None,
-            schedules: Vec::new(),
-            tasks_per_process_max: None,
-        }
-    }
 }
 
 /// An application, and the process state that its tasks inherit.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct App {
     /// The location of the `ringwise.App`, as `MODULE` or `MODULE:NAME`.
     pub target: Box<str>,
@@ -98,6 +84,8 @@ pub struct App {
     pub directory: Box<str>,
     /// The environment variables.
     pub env: Vec<(Box<str>, Box<str>)>,
+    /// The periodic tasks.
+    pub schedules: Vec<Schedule>,
 }
 
 /// The resource limits of a slot. Zero means no limit.

@@ -108,7 +108,7 @@ impl Periodic {
         if self.due <= cx.now()
             && let Some(cursor) = self.pick(config, cx)
         {
-            let conn = service.dial_relay(cx)?;
+            let conn = service.dial_relay(cx);
             cx.write(conn, &APP_OPENING);
             return Some(self.begin(cursor, conn, OPENING, config, cx));
         }
@@ -248,8 +248,7 @@ impl Submission {
         let skipped = self.opening_left.min(input.bytes().len());
         input.consume(skipped);
         self.opening_left -= skipped;
-        // An older service refuses the opening with a frame of the workers' protocol.
-        if !self.decoder.read(input).map_err(|_| "the service is too old: upgrade it")? {
+        if !self.decoder.read(input).map_err(|_| "the service's response is not valid HTTP")? {
             return Ok(None);
         }
         let response =

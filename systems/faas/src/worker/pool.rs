@@ -25,7 +25,7 @@ use super::slot_protocol;
 use super::zygote::Zygote;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Heartbeat, Report, ReturnReason};
-use crate::pickle;
+use crate::pickle::{self, ErrorClass};
 use crate::tasks::is_ordered;
 use crate::uuid::Uuid;
 use core::num::NonZeroUsize;
@@ -78,20 +78,14 @@ struct Counts {
 }
 
 impl SlotPool {
-    pub(super) fn new(
-        config: Config,
-        tasks_per_process_max: Option<NonZeroUsize>,
-        service: ServiceConnection,
-        zygote: Zygote,
-        secrets: Rng,
-    ) -> Self {
+    pub(super) fn new(config: Config, service: ServiceConnection, secrets: Rng) -> Self {
         Self {
             slots: (0..config.slots).map(|_| Slot::default()).collect(),
-            tasks_per_process_max: tasks_per_process_max.map_or(usize::MAX, NonZeroUsize::get),
+            tasks_per_process_max: config.tasks_per_process_max.map_or(usize::MAX, NonZeroUsize::get),
             data: DataFiles::new(config.files.clone(), &config.directory, config.data_bytes_max),
             config,
             service,
-            zygote,
+            zygote: Zygote::default(),
             relay: Relay::default(),
             blocked: 0,
             output_at: None,
@@ -292,7 +286,7 @@ impl SlotPool {
     /// Reports a task that was cancelled, and is not running.
     fn report_cancelled(&mut self, task: &AssignedTask, cx: &mut impl Context) {
         let message = "the task was cancelled";
-        let exception = &pickle::exception("RuntimeError", message);
+        let exception = &pickle::exception(ErrorClass::Runtime, message);
         let end = AttemptEnd::Failed { kind: FailureKind::Cancelled, message, exception };
         self.report(task, &task.report((0, 0), end), cx);
     }

@@ -48,7 +48,6 @@ enum Times {
 
 /// A periodic task.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Schedule {
     app: String,
     pub(super) name: String,
@@ -91,7 +90,7 @@ impl Schedule {
         parsed.next_after(now_ms).ok_or_else(|| format!("{schedule} matches no time in the future"))?;
         let refused = |error: ValidationError| format!("an option is invalid: {}", error.0);
         validation::app_function(parsed.registration.as_bytes()).map_err(refused)?;
-        validation::call_form(parsed.call(Uuid(0), now_ms).as_bytes()).map_err(refused)?;
+        validation::execute(parsed.call(Uuid(0), now_ms).as_bytes()).map_err(refused)?;
         Ok(parsed)
     }
 

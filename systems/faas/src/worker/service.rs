@@ -1,18 +1,17 @@
 //! The worker's `Service` implementation, which drives the pool of slots, the shutdown, and the connection to the `faas` server. The
 //! comments below call that server "the service".
 
-use super::config::{Config, Settings};
+use super::config::Config;
 use super::function_cache::{CachedFunction, FunctionCache};
 use super::incoming_task::IncomingTask;
 use super::periodic::Periodic;
 use super::pool::SlotPool;
 use super::service_connection::{ServiceConnection, WINDOW};
 use super::slot::{AssignedTask, KillReason};
-use super::zygote::{self, Zygote};
+use super::zygote;
 use crate::data;
 use crate::dispatch::WorkerMode;
-use crate::dispatch::protocol::{Ack, AnyFrame, Extension, Frame, ReturnReason, Task, read_whole};
-use core::marker::PhantomData;
+use crate::dispatch::protocol::{Ack, Extension, Frame, ReturnReason, Task, read_whole, too_old};
 use core::time::Duration;
 use machine::{
     Address, Blob, ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, ListenerId,
@@ -30,9 +29,9 @@ const STOP_BEFORE_END: Duration = Duration::from_millis(500);
 /// IDs. If more are missing, the worker lists the rest when the service sends the task again.
 const MISSING_MAX: usize = u16::MAX as usize;
 
-/// A worker. `C` is the type of its configuration: [`Config`] or [`Settings`].
+/// A worker.
 #[derive(Debug)]
-pub struct Worker<C = Config> {
+pub struct Worker {
     pool: SlotPool,
     functions: FunctionCache,
     incoming: IncomingTask,
@@ -43,36 +42,26 @@ pub struct Worker<C = Config> {
     stop_at: Option<Instant>,
     /// During shutdown, the time at which the worker stops waiting for acknowledgements. It leaves time to log the undelivered results.
     give_up_at: Instant,
-    log_warning: fn(&str),
     is_done: bool,
-    config_type: PhantomData<fn(C)>,
 }
 
-impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
-    type Config = C;
+impl Service for Worker {
+    type Config = Config;
     type Message = ();
 
-    fn start(config: &C, cx: &mut impl Context<Message = ()>) -> Self {
-        let settings: Settings = config.clone().into();
-        let service = ServiceConnection::new(&settings, cx.seed().stream("home"));
+    fn start(config: &Config, cx: &mut impl Context<Message = ()>) -> Self {
+        let service = ServiceConnection::new(config, cx.seed().stream("home"));
+        let schedules = config.app.as_ref().map(|app| app.schedules.clone()).unwrap_or_default();
         Self {
-            pool: SlotPool::new(
-                settings.config,
-                settings.tasks_per_process_max,
-                service,
-                Zygote::new(settings.app),
-                cx.seed().stream("secrets"),
-            ),
+            pool: SlotPool::new(config.clone(), service, cx.seed().stream("secrets")),
             functions: FunctionCache::default(),
             incoming: IncomingTask::default(),
-            periodic: Periodic::new(settings.schedules, cx.wall_time().millis()),
+            periodic: Periodic::new(schedules, cx.wall_time().millis()),
             relay_listener: None,
             timer_at: None,
             stop_at: None,
             give_up_at: Instant::ZERO,
-            log_warning: settings.log_warning,
             is_done: false,
-            config_type: PhantomData,
         }
     }
 
@@ -178,7 +167,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
     }
 }
 
-impl<C> Worker<C> {
+impl Worker {
     /// Runs after each event. Performs the work that is due, and sets the timer for the next deadline.
     fn after_event(&mut self, cx: &mut impl Context<Message = ()>) {
         if self.is_done {
@@ -238,7 +227,7 @@ impl<C> Worker<C> {
                 cx.close(conn);
             }
             for task in self.pool.service.kept.finished_tasks() {
-                (self.log_warning)(&format!(
+                (self.pool.config.log_warning)(&format!(
                     "task {task} has ended, but may run again, because no service has stored its result within --drain-timeout"
                 ));
             }
@@ -249,15 +238,12 @@ impl<C> Worker<C> {
         Some(if stop_at > cx.now() { stop_at } else { self.give_up_at })
     }
 
-    /// Disconnects from the service. Tasks keep running, unless the service's version does not support resuming them.
+    /// Disconnects from the service. Tasks keep running.
     fn lose_service(&mut self, why: &str, cx: &mut impl Context<Message = ()>) {
         if let Some(conn) = self.pool.service.conn() {
             cx.abort(conn);
         }
         let address = self.pool.service.address().clone();
-        if self.pool.service.session().is_some() && !self.pool.service.takes_extensions() {
-            self.pool.drop_all();
-        }
         let failures = self.pool.service.on_lost(cx.now());
         self.pool.data.on_service_lost();
         self.pool.relay.on_service_lost(cx);
@@ -279,15 +265,9 @@ impl<C> Worker<C> {
         }
     }
 
-    fn on_frame(&mut self, conn: ConnId, frame: AnyFrame<'_>, cx: &mut impl Context<Message = ()>) {
-        let frame = match frame {
-            AnyFrame::Base(frame) => frame,
-            AnyFrame::Extension(frame) => return self.on_extension(frame, cx),
-        };
+    fn on_frame(&mut self, conn: ConnId, frame: Frame<'_>, cx: &mut impl Context<Message = ()>) {
         match frame {
-            Frame::NewTask(tasks) => {
-                tasks.with_retried().for_each(|(task, retried)| self.on_task(&task, retried, cx));
-            }
+            Frame::NewTask(tasks) => tasks.for_each(|task| self.on_task(&task, cx)),
             Frame::Ack(Ack::Reports(reports)) => {
                 reports.for_each(|attempt| drop(self.pool.service.kept.remove(attempt)));
             }
@@ -297,11 +277,11 @@ impl<C> Worker<C> {
                 let why = "the service at that address belongs to another user, so the worker needs a token (--auth-file)";
                 self.lose_service(why, cx);
             }
-            Frame::Ack(Ack::Welcome { version, .. }) if !self.pool.service.accepts_version(version) => {
-                self.lose_service("the service is too old for --app: upgrade it", cx);
+            Frame::Ack(Ack::Welcome { version, .. }) if version < self.pool.service.version() => {
+                self.lose_service(&too_old("service", version), cx);
             }
-            Frame::Ack(Ack::Welcome { heartbeat, session, version }) => {
-                self.pool.service.on_welcome(heartbeat, (session, version), cx.now());
+            Frame::Ack(Ack::Welcome { heartbeat, session, .. }) => {
+                self.pool.service.on_welcome(heartbeat, session, cx.now());
                 self.on_registered(cx);
             }
             Frame::Ack(Ack::Refused(why)) => {
@@ -309,6 +289,7 @@ impl<C> Worker<C> {
             }
             Frame::Cancel(task, attempt) => self.pool.cancel(task, attempt, cx),
             Frame::NoTask => {}
+            Frame::Extension(frame) => self.on_extension(frame, cx),
             Frame::Heartbeat(_) => self.pool.service.barrier.on_reply(),
             Frame::Data(piece) => self.pool.data.add_piece(&piece),
             Frame::Part(part) => {
@@ -354,9 +335,6 @@ impl<C> Worker<C> {
         let service = self.pool.service.address();
         let python = self.pool.zygote.python().map_or("", |python| &python.python);
         log_line(&format!("registered at {service} with {slots} slots of Python {python}"));
-        if !self.pool.service.takes_extensions() {
-            return self.pool.drop_all();
-        }
         let held = self.pool.service.join(self.pool.open_attempts(), cx);
         if self.stop_at.is_some() {
             self.pool.service.send_heartbeat(self.pool.heartbeat(), cx);
@@ -366,7 +344,7 @@ impl<C> Worker<C> {
         }
     }
 
-    fn on_task(&mut self, task: &Task<'_>, retried: Option<u16>, cx: &mut impl Context<Message = ()>) {
+    fn on_task(&mut self, task: &Task<'_>, cx: &mut impl Context<Message = ()>) {
         // Only a service that has accepted the registration assigns tasks.
         let Some(session) = self.pool.service.session() else { return };
         self.pool.service.on_task();
@@ -388,7 +366,7 @@ impl<C> Worker<C> {
             inputs: self.incoming.take_inputs((task.id, task.attempt)),
             env: env.unwrap_or_default(),
             reads_data: task.reads_data,
-            retried,
+            retried: task.retried,
             timeout: task.timeout,
             received: cx.now(),
             sequence: 0,

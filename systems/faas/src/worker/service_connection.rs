@@ -1,13 +1,13 @@
 //! A worker's connection to the `faas` service. When the connection closes, or the service is silent for too long, the worker tries its
 //! next address. The worker backs off exponentially after each round in which all addresses have failed.
 
-use super::config::{Config, Settings};
+use super::config::Config;
 use super::kept_reports::{KeptReport, KeptReports, ResultData};
 use super::return_barrier::ReturnBarrier;
 use super::zygote::PythonInfo;
 use crate::dispatch::protocol::{
-    self, AnyFrame, Extension, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report, Session,
-    VERSION_WITH_APPS, VERSION_WITH_CLASSES, VERSION_WITH_RETRIES, next_frame,
+    self, APP_VERSION, Extension, Frame, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report,
+    Session, VERSION, next_frame,
 };
 use crate::live_output::WINDOW_BYTES;
 use crate::uuid::Uuid;
@@ -58,7 +58,8 @@ pub(super) struct ServiceConnection {
     /// The addresses of the services. The first is the current one, or the next one to try.
     addresses: Vec<Address>,
     labels: Vec<Box<str>>,
-    is_app: bool,
+    /// The protocol version that the worker offers, and that the service must confirm.
+    version: u16,
     has_opened: bool,
     /// The state of multi-part transfers to and from the service.
     sender: FrameSender,
@@ -80,16 +81,12 @@ pub(super) struct ServiceConnection {
 }
 
 impl ServiceConnection {
-    pub(super) fn new(settings: &Settings, mut rng: Rng) -> Self {
+    pub(super) fn new(config: &Config, mut rng: Rng) -> Self {
         Self {
             stage: Stage::Disconnected(Instant::ZERO),
-            addresses: [&settings.config.service]
-                .into_iter()
-                .chain(&settings.other_services)
-                .cloned()
-                .collect(),
-            labels: settings.labels.clone(),
-            is_app: settings.app.is_some(),
+            addresses: config.services.clone(),
+            labels: config.labels.clone(),
+            version: if config.app.is_some() { APP_VERSION } else { VERSION },
             has_opened: false,
             sender: FrameSender::default(),
             parts: FrameParts::default(),
@@ -149,7 +146,7 @@ impl ServiceConnection {
         let mut bytes = Vec::new();
         protocol::write_opening(&mut bytes);
         let registration = Registration {
-            version: if self.is_app { VERSION_WITH_RETRIES } else { VERSION_WITH_CLASSES },
+            version: self.version,
             worker: self.worker,
             mode: config.mode,
             slots: config.slots,
@@ -171,24 +168,17 @@ impl ServiceConnection {
         &mut self,
         input: &mut Input<'a>,
         now: Instant,
-    ) -> Outcome<AnyFrame<'a>, String> {
+    ) -> Outcome<Frame<'a>, String> {
         (self.last_received, self.progress.unread) = (now, 0);
         next_frame(input, &mut self.has_opened)
     }
 
-    /// Whether the worker may join a service with this protocol version.
-    pub(super) fn accepts_version(&self, version: u16) -> bool {
-        !self.is_app || version >= VERSION_WITH_APPS
+    pub(super) fn version(&self) -> u16 {
+        self.version
     }
 
-    pub(super) fn on_welcome(
-        &mut self,
-        heartbeat_interval: Duration,
-        (session, version): (Session, u16),
-        now: Instant,
-    ) {
+    pub(super) fn on_welcome(&mut self, heartbeat_interval: Duration, session: Session, now: Instant) {
         let Some(conn) = self.conn() else { return };
-        self.sender.set_version(version);
         self.stage = Stage::Registered(conn, session);
         self.barrier = ReturnBarrier::default();
         self.heartbeat_interval = heartbeat_interval.max(Duration::from_millis(10));
@@ -198,8 +188,8 @@ impl ServiceConnection {
         (self.failures, self.requested, self.last_received, self.last_heartbeat) = (0, 0, now, now);
     }
 
-    /// Completes the registration with a service that supports protocol version 3. Asks the service to resume the unfinished attempts in
-    /// `open`, and the attempts whose reports have not been acknowledged. Returns the total number of these attempts.
+    /// Completes the registration. Asks the service to resume the unfinished attempts in `open`, and the attempts whose reports have not
+    /// been acknowledged. Returns the total number of these attempts.
     pub(super) fn join(&self, open: Vec<(Uuid, u32)>, cx: &mut impl Context) -> usize {
         let Some(conn) = self.conn() else { return 0 };
         let held: Vec<_> = open.into_iter().chain(self.kept.attempts()).collect();
@@ -298,8 +288,7 @@ impl ServiceConnection {
         data: ResultData,
         cx: &mut impl Context,
     ) {
-        let known = Report { traceback: "", data: &[], ..*report };
-        let kept = KeptReport::new(session, if self.is_version_1() { &known } else { report }, data);
+        let kept = KeptReport::new(session, report, data);
         let attempt = (report.task, report.attempt);
         if self.session() == Some(session) {
             self.send_report(attempt, kept, cx);
@@ -321,27 +310,14 @@ impl ServiceConnection {
         self.kept.insert(attempt, report);
     }
 
-    /// Whether the worker is registered at a service that accepts neither large data nor tracebacks.
-    pub(super) fn is_version_1(&self) -> bool {
-        self.session().is_some() && !self.sender.takes_data()
-    }
-
-    /// Whether the worker is registered at a service that accepts [`Extension`] frames.
-    pub(super) fn takes_extensions(&self) -> bool {
-        self.sender.takes_extensions()
-    }
-
-    /// Opens another connection to the current service, for the HTTP requests of tasks. Returns `None` if the service's version does not
-    /// support them.
-    pub(super) fn dial_relay(&self, cx: &mut impl Context) -> Option<ConnId> {
-        let dial = Dial { to: self.address().clone(), from: None, tls: None, by: cx.now() + CONNECT_MAX };
-        self.takes_extensions().then(|| cx.dial(dial))
+    /// Opens another connection to the current service, for the HTTP requests of tasks.
+    pub(super) fn dial_relay(&self, cx: &mut impl Context) -> ConnId {
+        cx.dial(Dial { to: self.address().clone(), from: None, tls: None, by: cx.now() + CONNECT_MAX })
     }
 
     /// Sends the number of tasks that are blocked waiting for other tasks, if that number has changed.
     pub(super) fn send_blocked(&mut self, count: u32, cx: &mut impl Context) {
-        if let Some(conn) = self.conn()
-            && self.takes_extensions()
+        if let Stage::Registered(conn, _) = self.stage
             && self.blocked != count
         {
             self.blocked = count;
@@ -349,15 +325,14 @@ impl ServiceConnection {
         }
     }
 
-    /// Whether the service accepts live output, and the connection has room for it.
+    /// Whether the worker is registered, and the connection has room for live output.
     pub(super) fn takes_output(&self, cx: &impl Context) -> bool {
-        self.takes_extensions() && self.conn().is_some_and(|conn| cx.writable_bytes(conn) > 0)
+        matches!(self.stage, Stage::Registered(conn, _) if cx.writable_bytes(conn) > 0)
     }
 
     pub(super) fn send_output(&self, attempt: (Uuid, u32), offset: u64, text: &str, cx: &mut impl Context) {
-        if let Some(conn) = self.conn()
+        if let Stage::Registered(conn, _) = self.stage
             && !text.is_empty()
-            && self.takes_extensions()
         {
             let skipped = text.ceil_char_boundary(text.len().saturating_sub(WINDOW_BYTES));
             let offset = offset.saturating_add(skipped as u64);

@@ -10,6 +10,7 @@ use super::recall::Recall;
 use super::zygote::ExitStatus;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason, Session};
+use crate::pickle::ErrorClass;
 use crate::tasks::TaskInput;
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -131,7 +132,7 @@ pub(super) enum KillReason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TaskEnd {
     /// The task failed with an exception of this class and message.
-    Failed(FailureKind, &'static str, String),
+    Failed(FailureKind, ErrorClass, String),
     /// The task is returned to the service.
     Returned(ReturnReason, String),
 }
@@ -337,9 +338,10 @@ impl Slot {
             return None;
         }
         let cancelled =
-            || TaskEnd::Failed(FailureKind::Cancelled, "RuntimeError", "the task was cancelled".into());
-        let died = |why: String| TaskEnd::Failed(FailureKind::Died, "RuntimeError", why);
-        let timed_out = |why: String| TaskEnd::Failed(FailureKind::TimedOut, "TimeoutError", why);
+            || TaskEnd::Failed(FailureKind::Cancelled, ErrorClass::Runtime, "the task was cancelled".into());
+        let died = |why: String| TaskEnd::Failed(FailureKind::Died, ErrorClass::Runtime, why);
+        let ended = |why: String| TaskEnd::Failed(FailureKind::Died, ErrorClass::ProcessEnded, why);
+        let timed_out = |why: String| TaskEnd::Failed(FailureKind::TimedOut, ErrorClass::Timeout, why);
         let lost = |why: &str| TaskEnd::Returned(ReturnReason::SlotLost, why.into());
         Some(match (self.kill_reason, self.exit) {
             _ if !is_culprit && task.is_cancelled => cancelled(),
@@ -362,7 +364,7 @@ impl Slot {
                 died("the function closed the descriptors of its slot, so the slot's process ended".into())
             }
             (_, Some(ExitStatus::Exit(status))) => {
-                died(format!("the function ended its process, with exit status {status}"))
+                ended(format!("the function ended its process, with exit status {status}"))
             }
             (_, Some(ExitStatus::Signal(SIGXCPU))) if !limits.cpu.is_zero() => timed_out(format!(
                 "the function used more CPU time than its worker allows (--slot-cpu {:?})",
@@ -375,7 +377,7 @@ impl Slot {
             (_, Some(ExitStatus::Signal(9 | 15)) | None) => {
                 lost("the process that ran the function was killed")
             }
-            (_, Some(ExitStatus::Signal(signal))) => died(crash_message(signal, limits)),
+            (_, Some(ExitStatus::Signal(signal))) => ended(crash_message(signal, limits)),
         })
     }
 

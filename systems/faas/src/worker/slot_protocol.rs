@@ -214,6 +214,7 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn written_report() -> Vec<u8> {
         let mut body = vec![7; 16];
@@ -245,7 +246,7 @@ mod tests {
         assert_eq!((value.message, value.output, value.value), ("no", &b"said"[..], &b"value"[..]));
         assert_eq!((value.traceback, value.data), (&b"where"[..], &[[9; 32]][..]));
         for cut in 0..bytes.len() {
-            assert!(matches!(read_report(&bytes[..cut]), Outcome::Partial { need } if need > cut), "{cut}");
+            assert_matches!(read_report(&bytes[..cut]), Outcome::Partial { need } if need > cut, "{cut}");
         }
     }
 
@@ -260,9 +261,9 @@ mod tests {
             let is_whole = length >= bytes.len() - 4 - b"value".len();
             assert_eq!(matches!(read, Outcome::Done { .. }), is_whole, "{length}: {read:?}");
         }
-        assert!(matches!(read_report(&[255; 4]), Outcome::Fault(_)));
-        assert!(matches!(read_hello(&[23, 0, 0, 0]), Outcome::Partial { .. }));
-        assert!(matches!(read_hello(&[25, 0, 0, 0]), Outcome::Fault(_)));
-        assert!(matches!(read_hello(&[0, 0, 0, 0]), Outcome::Fault(_)));
+        assert_matches!(read_report(&[255; 4]), Outcome::Fault(_));
+        assert_matches!(read_hello(&[23, 0, 0, 0]), Outcome::Partial { .. });
+        assert_matches!(read_hello(&[25, 0, 0, 0]), Outcome::Fault(_));
+        assert_matches!(read_hello(&[0, 0, 0, 0]), Outcome::Fault(_));
     }
 }

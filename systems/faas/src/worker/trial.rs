@@ -22,7 +22,6 @@ const RESULT: &[u8] = b"K\x2a.";
 
 /// The findings of a successful trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Passed {
     /// Whether `cloudpickle` is installed. A worker needs it to load functions from the Python client.
     pub has_cloudpickle: bool,

@@ -2,13 +2,15 @@
 //! on stdin and stdout. When the zygote exits, all slots end, and the worker restarts the zygote with exponential
 //! backoff.
 
-use super::config::{App, Config};
+use super::config::Config;
 use super::recall::RecallEvent;
 use crate::dispatch::PAYLOAD_MAX;
+use crate::pickle::ErrorClass;
 use crate::restrictions::RESTRICTIONS;
 use crate::uuid::Uuid;
 use crate::{base64, python};
 use core::time::Duration;
+use data_encoding::HEXLOWER;
 use machine::{ChildId, Command, ConnId, Context, Instant, Limit, PipeKind};
 use serde_json::{Value, json};
 
@@ -26,7 +28,7 @@ pub struct PythonInfo {
     pub python: Box<str>,
     /// The dill version. It is empty if dill is not installed.
     pub dill: Box<str>,
-    /// A bit set of the active sandbox restrictions, indexed as in [`RESTRICTIONS`].
+    /// A bit set of the active sandbox restrictions, indexed as in `restrictions.rs`.
     pub restrictions: u16,
     /// Why the inactive restrictions are unavailable.
     pub remarks: Box<str>,
@@ -75,7 +77,6 @@ pub(super) struct Zygote {
     pub(super) reads: Vec<OutputRead>,
     /// The events about recalls, with their launch numbers. The caller of `on_output` must also handle these.
     pub(super) recalls: Vec<(u64, RecallEvent)>,
-    app: Option<App>,
     child: Option<ChildId>,
     input: Option<ConnId>,
     output: Option<ConnId>,
@@ -90,10 +91,6 @@ pub(super) struct Zygote {
 }
 
 impl Zygote {
-    pub(super) fn new(app: Option<App>) -> Self {
-        Self { app, ..Self::default() }
-    }
-
     pub(super) fn start(&mut self, config: &Config, cx: &mut impl Context) {
         self.start_at = None;
         self.output_line.clear();
@@ -103,14 +100,14 @@ impl Zygote {
             (python::SOURCE_VARIABLE.into(), python::SOURCE.into()),
         ];
         let mut command = Command {
-            program: config.python.clone(),
+            program: config.python.program.clone(),
             args: vec!["-c".into(), python::BOOTSTRAP.into()],
             env,
             dir: Some(config.directory.clone()),
             pipes: vec![PipeKind::Input, PipeKind::Output],
             ..Command::default()
         };
-        if let Some(app) = &self.app {
+        if let Some(app) = &config.app {
             command.env.extend_from_slice(&app.env);
             command.dir = Some(app.directory.clone());
             command.limits.push(Limit::StandardError);
@@ -136,7 +133,7 @@ impl Zygote {
         match kind {
             PipeKind::Input => {
                 self.input = Some(conn);
-                cx.write(conn, settings_for(config, self.app.as_ref()).as_bytes());
+                cx.write(conn, settings(config).as_bytes());
             }
             PipeKind::Output => self.output = Some(conn),
             PipeKind::Error => self.errors = Some(conn),
@@ -160,7 +157,7 @@ impl Zygote {
         }
         let pause = PAUSE.saturating_mul(1 << self.failures.min(8)).min(PAUSE_MAX);
         let failures = self.failures + 1;
-        *self = Self { failures, start_at: Some(now + pause), ..Self::new(self.app.take()) };
+        *self = Self { failures, start_at: Some(now + pause), ..Self::default() };
         true
     }
 
@@ -195,12 +192,13 @@ impl Zygote {
     pub(super) fn log_failure(
         &self,
         (id, name): (Uuid, &[u8]),
-        class: &str,
+        class: ErrorClass,
         message: &str,
+        config: &Config,
         cx: &mut impl Context,
     ) {
-        if let (Some(conn), Some(_)) = (self.input, &self.app) {
-            let failure = json!([String::from_utf8_lossy(name), id.to_string(), class, message]);
+        if let (Some(conn), Some(_)) = (self.input, &config.app) {
+            let failure = json!([String::from_utf8_lossy(name), id.to_string(), class.name(), message]);
             cx.write(conn, format!("log {failure}\n").as_bytes());
         }
     }
@@ -291,40 +289,35 @@ fn python_info(json: &Value) -> PythonInfo {
 /// Returns the settings line, which the zygote reads first.
 #[must_use]
 pub fn settings(config: &Config) -> String {
-    settings_for(config, None)
-}
-
-fn settings_for(config: &Config, app: Option<&App>) -> String {
-    let limits = &config.slot_limits;
+    let limits = &config.sandbox.limits;
     let texts = |all: &[Box<str>]| -> Vec<String> { all.iter().map(|text| text.to_string()).collect() };
     let all = json!({
-        "app": app.map(|app| &app.target),
+        "app": config.app.as_ref().map(|app| &app.target),
         "socket": socket(config),
         "directory": &*config.directory,
-        "preload": texts(&config.preload),
-        "pythonpath": texts(&config.pythonpath),
+        "preload": texts(&config.python.preload),
+        "pythonpath": texts(&config.python.path),
         "memory": limits.memory,
         "file_size": limits.file_size,
         "cpu": limits.cpu.as_secs_f64(),
         "processes": limits.processes,
         "output": limits.output,
         "result": PAYLOAD_MAX,
-        "network": config.is_networked,
-        "mounts": texts(&config.mounts),
-        "hidden": texts(&config.hidden),
+        "network": config.sandbox.is_networked,
+        "mounts": texts(&config.sandbox.mounts),
+        "hidden": texts(&config.sandbox.hidden),
         "token": !config.token.is_empty(),
-        "unrestricted": config.is_unrestricted,
+        "unrestricted": config.sandbox.is_unrestricted,
         "modules": python::MODULES,
         "client": python::CLIENT,
-        "user_base": config.user_base,
+        "user_base": config.sandbox.user_base,
     });
     format!("{all}\n")
 }
 
 /// Returns the line that makes the zygote fork a slot.
 pub(super) fn start_line(launch: u64, secret: &[u8; 16]) -> String {
-    let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("start {launch} {secret}\n")
+    format!("start {launch} {}\n", HEXLOWER.encode(secret))
 }
 
 /// The path of the socket to which slots connect.

@@ -3,7 +3,7 @@
 
 use crate::worker::config;
 use faas::Uuid;
-use faas::dispatch::protocol::{self, AttemptEnd, FailureKind, Frame, ReturnReason, Session, TaskFrame};
+use faas::protocol::{self, AttemptEnd, FailureKind, Frame, ReturnReason, Session, TaskFrame};
 use faas::worker::Worker;
 use machine::{Address, NodeId};
 use sim::{ChildScript, Client, Process, Say, Setup, Simulation, Stage, for_seeds};
@@ -123,7 +123,7 @@ impl Model {
     fn new(seed: u64) -> Self {
         use Behaviour::{Crashes, CrashesAfterReport, Quick, Retires, Slow, Timed};
         let config = config(&Arc::default());
-        let address = config.service.clone();
+        let address = config.services[0].clone();
         let mut simulation = Simulation::new(seed, Setup::new(config));
         let shared = Rc::new(RefCell::new(Shared { unassigned: (0..TASKS).collect(), ..Shared::default() }));
         let zygote = shared.clone();
@@ -174,6 +174,7 @@ impl Model {
                 payload: b"",
                 data: &[],
                 reads_data: false,
+                retried: None,
             });
             frame.end();
         }

@@ -1,11 +1,11 @@
 //! Simulation tests of the worker, with a scripted service, scripted slots, and a scripted *zygote* (the process that forks the slots).
 
 use faas::Uuid;
-use faas::dispatch::WorkerMode;
-use faas::dispatch::protocol::{
-    self, Ack, AttemptEnd, DataPiece, Frame, Heartbeat, PART_MAX, Session, TaskFrame, VERSION_WITH_PARTS,
+use faas::protocol::WorkerMode;
+use faas::protocol::{
+    self, Ack, AttemptEnd, DataPiece, Frame, Heartbeat, PART_MAX, Session, TaskFrame, VERSION,
 };
-use faas::worker::{Config, Files, SlotLimits, Worker};
+use faas::worker::{Config, Files, Interpreter, Sandbox, Worker};
 use machine::{Address, NodeId};
 use sim::{ChildScript, Client, Fate, Process, Say, Setup, Simulation, Stage};
 use std::cell::RefCell;
@@ -126,10 +126,10 @@ impl ScriptedService {
         match frame {
             Frame::Registration(registration) => {
                 assert_eq!((registration.slots, registration.python), (1, "3.11.7"));
-                assert_eq!(registration.version, 4);
+                assert_eq!(registration.version, VERSION);
                 protocol::write_opening(&mut bytes);
                 let heartbeat = Duration::from_millis(500);
-                protocol::write_welcome(&mut bytes, heartbeat, Session(1), VERSION_WITH_PARTS);
+                protocol::write_welcome(&mut bytes, heartbeat, Session(1), VERSION);
                 bytes.append(&mut self.first);
             }
             Frame::ResultReady { session, reports } => {
@@ -190,6 +190,7 @@ fn attempts(numbers: RangeInclusive<u32>, payload: &[u8], data: &[[u8; 32]]) -> 
             payload,
             data,
             reads_data: false,
+            retried: None,
         });
     }
     frame.end();
@@ -198,24 +199,21 @@ fn attempts(numbers: RangeInclusive<u32>, payload: &[u8], data: &[[u8; 32]]) -> 
 
 pub(crate) fn config(files: &Arc<InMemory>) -> Config {
     Config {
-        mode: WorkerMode::Push,
-        slots: 1,
-        service: Address::Ip(([10, 9, 9, 9], 5555).into()),
+        services: vec![Address::Ip(([10, 9, 9, 9], 5555).into())],
         token: "token".into(),
-        python: "python3".into(),
-        preload: Vec::new(),
-        pythonpath: Vec::new(),
+        mode: WorkerMode::Push,
+        labels: Vec::new(),
+        pid: 1,
+        slots: 1,
+        tasks_per_process_max: None,
+        python: Interpreter { program: "python3".into(), preload: Vec::new(), path: Vec::new() },
+        sandbox: Sandbox::default(),
+        app: None,
         directory: "/worker".into(),
         files: files.clone(),
         data_bytes_max: 1 << 30,
-        slot_limits: SlotLimits::default(),
-        is_networked: false,
-        mounts: Vec::new(),
-        hidden: Vec::new(),
-        is_unrestricted: false,
-        user_base: 0,
-        pid: 1,
         log_line: |_| {},
+        log_warning: |_| {},
     }
 }
 
@@ -232,7 +230,7 @@ fn start_with(
     files: &Arc<InMemory>,
 ) -> (Simulation<Worker>, Rc<RefCell<Received>>, Client) {
     let config = config(files);
-    let service = config.service.clone();
+    let service = config.services[0].clone();
     let log = Rc::new(RefCell::new(Received::default()));
     let mut simulation = Simulation::new(seed, Setup::new(config));
     let zygote = log.clone();

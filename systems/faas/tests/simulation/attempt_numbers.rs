@@ -2,8 +2,8 @@
 
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
+use faas::Limits;
 use faas::Uuid;
-use faas::config::Limits;
 use serde_json::{Value, json};
 use sim::for_seeds;
 use std::collections::BTreeSet;
@@ -162,7 +162,7 @@ fn run(played: &mut Played, worker: usize, calls: &[Value]) -> u128 {
 fn lone_tasks_chains_and_batches_wait_for_few_fsyncs() {
     let mut played = Played::new(0, 1, Limits::default());
     let function = played.register(None);
-    let worker = played.newest_worker(2, &[]);
+    let worker = played.worker_with_reserve(2, &[]);
     played.simulation.set_disk_delay(NODE, FSYNC);
     let mut count = |calls: &[Value]| {
         played.simulation.run_for(SECOND);
@@ -216,7 +216,7 @@ fn full_disk_causes_no_burst_above_a_rate_limit() {
     let function = answer["function_id"].as_str().expect("registration failed");
     submit(&mut played, &vec![call(function, &Value::Null); 8]);
     played.simulation.fill_disk(NODE);
-    let worker = played.newest_worker(8, &[]);
+    let worker = played.worker_with_reserve(8, &[]);
     assert_eq!(played.task_within(worker, 8 * SECOND), None);
     played.simulation.free_disk(NODE);
     let burst = core::iter::from_fn(|| played.task_within(worker, SECOND / 2)).count();

@@ -4,15 +4,13 @@ use crate::data::path;
 use crate::http::{field, request, responses};
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::{Value, json};
 use sim::Simulation;
+use std::assert_matches;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-
-/// The SHA-256 of `abc`.
-const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
 #[test]
 fn batch_key_is_never_recovered_without_its_tasks() {
@@ -72,7 +70,7 @@ fn call_is_rejected_if_its_data_is_evicted_concurrently() {
         let named = path(&old).split_off("/data/".len());
         let client = played.send_once("a", "/execute_function", &call(&function, &json!({"data": [named]})));
         let (status, answer) = played.response(client);
-        assert!(matches!(status, 201 | 409), "{answer}");
+        assert_matches!(status, 201 | 409, "{answer}");
         statuses[usize::from(status == 409)] += 1;
         played.simulation.run_for(SECOND);
         let found = played.ask("GET", &path(&old), Value::Null).0;
@@ -93,7 +91,7 @@ fn call_is_rejected_if_its_function_is_evicted_concurrently() {
         played.send("POST", "/register_function", &function("f", None));
         let client = played.send_once("a", "/execute_function", &call(&old, &Value::Null));
         let (status, answer) = played.response(client);
-        assert!(matches!(status, 201 | 404), "{answer}");
+        assert_matches!(status, 201 | 404, "{answer}");
         statuses[usize::from(status == 404)] += 1;
         played.simulation.run_for(SECOND);
         let (_, functions) = played.ask("GET", "/functions", Value::Null);
@@ -173,23 +171,6 @@ fn tasks_wait_for_a_worker_with_the_same_python_version() {
     played.simulation.run_for(60 * SECOND);
     let back = played.worker("3.13.0");
     assert_eq!(played.task(back).0.to_string(), id);
-}
-
-#[test]
-fn workers_of_an_earlier_version_get_no_task_with_large_data() {
-    let mut played = Played::new(4, 2, Limits::default());
-    let (old, new) = (played.worker("3.11.7"), played.worker_with_data("3.11.7"));
-    let function = played.register(None);
-    let client = played.simulation.connect(NODE, 0);
-    played.simulation.send(client, request("PUT", &format!("/data/{ABC}"), "abc"));
-    played.simulation.run_for(SECOND);
-    assert_eq!(responses(played.simulation.received(client)).first().map(|(status, _)| *status), Some(201));
-    let ids = [(); 2].map(|()| played.call(&function, json!({"data": [ABC]})));
-    for _ in ids {
-        let task = played.task(new);
-        assert_eq!(played.task_within(old, SECOND), None);
-        played.complete(new, task, b"value");
-    }
 }
 
 #[test]

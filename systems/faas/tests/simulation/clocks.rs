@@ -2,7 +2,7 @@
 
 use crate::played::{Played, call};
 use crate::scenario::NODE;
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::json;
 use sim::{Counts, for_seeds};
 use std::time::Duration;

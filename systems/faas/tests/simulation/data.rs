@@ -4,7 +4,7 @@
 use crate::http::responses;
 use crate::played::Played;
 use crate::scenario::NODE;
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn sha256(data: &Value) -> [u8; 32] {
 }
 
 pub(crate) fn path(data: &Value) -> String {
-    let digits: String = sha256(data).iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = data_encoding::HEXLOWER.encode(&sha256(data));
     format!("/data/{digits}")
 }
 

@@ -4,8 +4,8 @@
 use crate::data::{cut_power, data, path};
 use crate::played::{Played, call};
 use crate::scenario::NODE;
-use faas::base64;
-use faas::config::Limits;
+use data_encoding::BASE64;
+use faas::Limits;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ fn put(played: &mut Played) -> (Value, Value) {
 
 /// Returns a value large enough to be stored as data, and its base64 encoding.
 fn large_value() -> (Vec<u8>, String) {
-    let (value, mut text) = ((0..=250).cycle().take(1 << 20).collect::<Vec<u8>>(), Vec::new());
-    base64::encode(&value, &mut text);
-    (value, String::from_utf8(text).expect("base64 is text"))
+    let value: Vec<u8> = (0..=250).cycle().take(1 << 20).collect();
+    let text = BASE64.encode(&value);
+    (value, text)
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn spilled_data_is_readable_after_a_power_cut_at_any_moment() {
         assert_eq!(files(&mut played), 1, "seed {seed}");
         assert_eq!(played.ask("GET", &path(&data), Value::Null), (200, data.clone()), "seed {seed}");
         assert_eq!(played.ask("PUT", &path(&data), data.clone()).0, 200, "seed {seed}");
-        let worker = played.worker_with_data("3.11.7");
+        let worker = played.worker("3.11.7");
         played.call(&function, options);
         let task = played.task(worker);
         assert_eq!((task.1, played.data_of(worker)), (1, data.to_string().as_bytes()), "seed {seed}");

@@ -2,7 +2,7 @@
 
 use crate::played::Played;
 use crate::scenario::NODE;
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::Value;
 use sim::{DiskDamage, for_seeds};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Tests of fair dispatch: priorities across cores, tasks that are taken back from a busy worker, and the count of running tasks.
 
 use crate::played::{Played, function};
+use faas::Limits;
 use faas::Uuid;
-use faas::config::Limits;
 use serde_json::{Value, json};
 use sim::for_seeds;
 use std::collections::BTreeMap;
@@ -99,7 +99,7 @@ fn short_tasks_are_not_prefetched_while_an_urgent_task_needs_a_slot() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
         let ([short, long], worker) =
-            ([(); 2].map(|()| played.register(None)), played.worker_with_reserve(1));
+            ([(); 2].map(|()| played.register(None)), played.worker_with_reserve(1, &[]));
         warm_up(&mut played, &short, worker);
         played.call(&short, Value::Null);
         let running = played.task(worker);
@@ -119,7 +119,7 @@ fn short_tasks_are_not_prefetched_while_an_urgent_task_needs_a_slot() {
 fn prefetched_tasks_count_as_queued_and_move_to_an_idle_worker() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let (function, busy) = (played.register(None), played.worker_with_reserve(1));
+        let (function, busy) = (played.register(None), played.worker_with_reserve(1, &[]));
         warm_up(&mut played, &function, busy);
         (0..6).for_each(|_| drop(played.call(&function, Value::Null)));
         let held = received(&mut played, busy);
@@ -130,7 +130,7 @@ fn prefetched_tasks_count_as_queued_and_move_to_an_idle_worker() {
         played.simulation.run_for(SETTLE);
         assert_running(&mut played, held[1], &held[2..]);
 
-        let idle = played.worker_with_reserve(1);
+        let idle = played.worker_with_reserve(1, &[]);
         held[2..].iter().for_each(|attempt| played.return_task(busy, *attempt));
         let mut left = held[2..].to_vec();
         while !left.is_empty() {
@@ -147,7 +147,7 @@ fn prefetched_tasks_count_as_queued_and_move_to_an_idle_worker() {
 fn worker_that_returned_tasks_gets_more_once_a_slot_is_free() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let (function, worker) = (played.register(None), played.worker_with_reserve(2));
+        let (function, worker) = (played.register(None), played.worker_with_reserve(2, &[]));
         warm_up(&mut played, &function, worker);
         (0..3).for_each(|_| drop(played.call(&function, Value::Null)));
         let held = received(&mut played, worker);
@@ -166,11 +166,11 @@ fn tasks_with_a_concurrency_limit_are_not_prefetched() {
         body["concurrency"] = json!(2);
         let answer = played.ask("POST", "/register_function", body).1;
         let function = answer["function_id"].as_str().expect("registration failed");
-        let busy = played.worker_with_reserve(1);
+        let busy = played.worker_with_reserve(1, &[]);
         warm_up(&mut played, function, busy);
         (0..4).for_each(|_| drop(played.call(function, Value::Null)));
         assert_eq!(received(&mut played, busy).len(), 1);
-        let idle = played.worker_with_reserve(4);
+        let idle = played.worker_with_reserve(4, &[]);
         assert_eq!(received(&mut played, idle).len(), 1);
     });
 }

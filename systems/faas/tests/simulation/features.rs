@@ -2,8 +2,9 @@
 
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -341,7 +342,7 @@ fn counters_leave_out_recovered_tasks() {
         "faas_tasks_forgotten_total",
     ];
     let counters = |played: &Played| names.map(|name| played.simulation.metrics(NODE).number(name));
-    assert!(matches!(counters(&played), [5, 5, 3..=4]), "{:?}", counters(&played));
+    assert_matches!(counters(&played), [5, 5, 3..=4]);
     restart(&mut played);
     assert_eq!(played.ask("GET", "/", Value::Null).1["tasks"]["accepted"], 5);
     assert_eq!(counters(&played), [0, 0, 0]);

@@ -2,7 +2,7 @@
 
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::{Value, json};
 use sim::for_seeds;
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn submit_with(played: &mut Played, name: &str, mut settings: Value, count: usiz
 fn rate_is_reached_but_not_exceeded_by_tasks_and_their_retries() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let workers = [(); 3].map(|()| played.newest_worker(2, &[]));
+        let workers = [(); 3].map(|()| played.worker_with_reserve(2, &[]));
         let until = played.simulation.now() + 4 * SECOND;
         submit(&mut played, "f", json!({"rate_limit": "10/s"}), 30);
         submit(&mut played, "f", json!({"rate_limit": "600/m"}), 30);
@@ -52,7 +52,7 @@ fn rate_is_reached_but_not_exceeded_by_tasks_and_their_retries() {
 fn interval_outlasts_restarts_and_clock_steps_and_delays_no_other_function() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let mut worker = played.newest_worker(1, &[]);
+        let mut worker = played.worker_with_reserve(1, &[]);
         submit(&mut played, "f", json!({"rate_limit": "6/m"}), 5);
         let task = played.task(worker);
         played.complete(worker, task, b"value");
@@ -61,7 +61,7 @@ fn interval_outlasts_restarts_and_clock_steps_and_delays_no_other_function() {
             played.simulation.kill(NODE);
             played.simulation.set_cores(NODE, cores);
             played.simulation.restart(NODE);
-            worker = played.newest_worker(1, &[]);
+            worker = played.worker_with_reserve(1, &[]);
         }
         submit(&mut played, "other", json!({}), 1);
         let task = played.task_within(worker, SECOND).expect("the other function should not wait");
@@ -76,18 +76,18 @@ fn interval_outlasts_restarts_and_clock_steps_and_delays_no_other_function() {
 fn no_burst_follows_busy_workers_and_a_returned_task_keeps_its_start() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let busy = played.newest_worker(1, &[]);
+        let busy = played.worker_with_reserve(1, &[]);
         submit(&mut played, "f", json!({"rate_limit": "1/s"}), 9);
         let task = played.task(busy);
         played.complete(busy, task, b"value");
         submit(&mut played, "long", json!({}), 1);
         played.task(busy);
         assert_eq!(played.task_within(busy, 2 * SECOND + SECOND / 2), None, "a task was prefetched");
-        let idle = played.newest_worker(8, &[]);
+        let idle = played.worker_with_reserve(8, &[]);
         let task = played.task(idle);
         assert_eq!(played.task_within(idle, SECOND / 4), None);
         played.return_task(idle, task);
-        let next = played.newest_worker(8, &[]);
+        let next = played.worker_with_reserve(8, &[]);
         assert!(played.task_within(next, SECOND / 4).is_some());
     });
 }
@@ -96,13 +96,13 @@ fn no_burst_follows_busy_workers_and_a_returned_task_keeps_its_start() {
 fn task_whose_worker_has_gone_does_not_keep_the_permit() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let labelled = played.newest_worker(1, &["gpu"]);
+        let labelled = played.worker_with_reserve(1, &["gpu"]);
         submit(&mut played, "f", json!({"rate_limit": "1/s", "queue": "gpu"}), 4);
         let task = played.task(labelled);
         played.complete(labelled, task, b"value");
         played.simulation.run_for(SECOND / 2);
         played.lose(labelled);
-        let plain = played.newest_worker(1, &[]);
+        let plain = played.worker_with_reserve(1, &[]);
         submit(&mut played, "f", json!({"rate_limit": "1/s"}), 1);
         assert!(played.task_within(plain, 2 * SECOND).is_some());
     });
@@ -112,7 +112,7 @@ fn task_whose_worker_has_gone_does_not_keep_the_permit() {
 fn concurrency_counts_all_tasks_of_a_name_against_the_limit_of_each() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let worker = played.newest_worker(8, &[]);
+        let worker = played.worker_with_reserve(8, &[]);
         submit(&mut played, "f", json!({}), 1);
         let unlimited = played.task(worker);
         submit(&mut played, "f", json!({"concurrency": 1}), 1);
@@ -152,7 +152,7 @@ fn resumed_attempt_is_revoked_if_another_task_has_taken_its_place() {
 fn rate_is_reached_although_the_worker_reports_late() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let worker = played.newest_worker(1, &[]);
+        let worker = played.worker_with_reserve(1, &[]);
         submit(&mut played, "f", json!({"rate_limit": "100/s"}), 250);
         let until = played.simulation.now() + 2 * SECOND;
         let mut starts = 0;
@@ -173,7 +173,7 @@ fn idle_time_allows_no_burst() {
         let mut played = start(seed);
         submit(&mut played, "f", json!({"rate_limit": "100/s"}), 20);
         let before = played.simulation.now();
-        let worker = played.newest_worker(20, &[]);
+        let worker = played.worker_with_reserve(20, &[]);
         for index in 0..20 {
             played.task(worker);
             assert!(played.simulation.now() >= before + index * SECOND / 100);
@@ -187,7 +187,7 @@ fn task_whose_worker_is_busy_yields_its_permit() {
         for concurrency in [None, Some(1)] {
             let mut played = start(seed);
             let settings = |queue| json!({"rate_limit": "1/s", "concurrency": concurrency, "queue": queue});
-            let [gpu, cpu] = ["gpu", "cpu"].map(|queue| played.newest_worker(1, &[queue]));
+            let [gpu, cpu] = ["gpu", "cpu"].map(|queue| played.worker_with_reserve(1, &[queue]));
             submit(&mut played, "f", settings("gpu"), 2);
             let task = played.task(gpu);
             played.complete(gpu, task, b"value");
@@ -214,7 +214,7 @@ fn task_whose_worker_is_busy_yields_its_permit() {
 fn unused_permit_goes_to_a_task_with_a_higher_priority() {
     for_seeds(SEEDS, |seed| {
         let mut played = start(seed);
-        let worker = played.newest_worker(1, &[]);
+        let worker = played.worker_with_reserve(1, &[]);
         submit(&mut played, "f", json!({"rate_limit": "1/s"}), 2);
         let task = played.task(worker);
         played.complete(worker, task, b"value");

@@ -2,9 +2,9 @@
 
 use crate::played::{Played, call};
 use crate::scenario::NODE;
+use faas::Limits;
 use faas::Uuid;
-use faas::config::Limits;
-use faas::dispatch::WorkerMode;
+use faas::protocol::WorkerMode;
 use serde_json::{Value, json};
 use sim::for_seeds;
 use std::time::Duration;

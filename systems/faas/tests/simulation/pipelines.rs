@@ -3,8 +3,8 @@
 
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
+use faas::Limits;
 use faas::Uuid;
-use faas::config::Limits;
 use serde_json::{Value, json};
 use sim::for_seeds;
 use std::collections::BTreeSet;

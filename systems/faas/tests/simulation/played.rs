@@ -2,13 +2,12 @@
 
 use crate::http::{request, responses};
 use crate::scenario::{FUNCTION, NODE, TIMEOUT, config};
-use faas::config::{Limits, Mode, Settings, Tokens};
-use faas::dispatch::WorkerMode;
-use faas::dispatch::protocol::{
-    self, Ack, AnyFrame, AttemptEnd, DataPiece, Extension, FailureKind, Frame, Heartbeat, Registration,
-    Report, ReportFrame, ReturnReason, Session,
+use data_encoding::BASE64;
+use faas::protocol::{
+    self, Ack, AttemptEnd, DataPiece, Extension, FailureKind, Frame, Heartbeat, Registration, Report,
+    ReportFrame, ReturnReason, Session, WorkerMode,
 };
-use faas::{Faas, Uuid, base64};
+use faas::{Access, Config, Faas, Limits, Mode, Tokens, Uuid};
 use serde_json::{Value, json};
 use sim::{Client, Setup, Simulation};
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +18,7 @@ pub(crate) const STOPPING_WORKERS_TIMEOUT: Duration = Duration::from_secs(80);
 const TOKEN: &str = "the-token-of-the-simulation";
 
 pub(crate) struct Played {
-    pub(crate) simulation: Simulation<Faas<Settings>>,
+    pub(crate) simulation: Simulation<Faas>,
     workers: Vec<Worker>,
     /// The token that clients and workers present, or an empty string.
     token: &'static str,
@@ -41,9 +40,7 @@ struct Worker {
 
 /// Returns the body of a registration with this function name and Python version.
 pub(crate) fn function(name: &str, python: Option<&str>) -> Value {
-    let mut code = Vec::new();
-    base64::encode(FUNCTION, &mut code);
-    json!({"name": name, "payload": String::from_utf8(code).expect("base64 is text"), "python": python})
+    json!({"name": name, "payload": BASE64.encode(FUNCTION), "python": python})
 }
 
 impl Played {
@@ -53,17 +50,23 @@ impl Played {
 
     /// Like `new`, but passes each line of the service's log to `log_line`.
     pub(crate) fn with_log(seed: u64, cores: u16, limits: Limits, log_line: fn(&str)) -> Self {
-        let mut settings = Settings::from(faas::Config { limits, log_line, ..config(Mode::Push) });
-        settings.stopping_workers_timeout = Some(STOPPING_WORKERS_TIMEOUT);
-        let setup = Setup::new(settings).cores(cores).all_logs();
+        let stopping_workers_timeout = Some(STOPPING_WORKERS_TIMEOUT);
+        let config = Config {
+            limits,
+            log_line,
+            log_warning: log_line,
+            stopping_workers_timeout,
+            ..config(Mode::Push)
+        };
+        let setup = Setup::new(config).cores(cores).all_logs();
         Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), token: "" }
     }
 
     /// Like `new`, for a service that requires a token, as applications do.
     pub(crate) fn with_token(seed: u64, cores: u16, limits: Limits) -> Self {
-        let tokens = Tokens::new(vec![TOKEN.into()]);
-        let settings = Settings::from(faas::Config { limits, tokens, ..config(Mode::Push) });
-        let setup = Setup::new(settings).cores(cores).all_logs();
+        let access = Access { tokens: Tokens::new(vec![TOKEN.into()]), ..Access::default() };
+        let config = Config { limits, access, ..config(Mode::Push) };
+        let setup = Setup::new(config).cores(cores).all_logs();
         Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), token: TOKEN }
     }
 
@@ -134,22 +137,17 @@ impl Played {
 
     /// Connects a worker with the given Python version, and returns its index.
     pub(crate) fn worker(&mut self, python: &str) -> usize {
-        self.worker_of(protocol::VERSION, python, 1)
+        self.push_worker(python, 1, 0, &[])
     }
 
     /// Like `worker`, but with two slots.
     pub(crate) fn worker_with_two_slots(&mut self, python: &str) -> usize {
-        self.worker_of(protocol::VERSION, python, 2)
+        self.push_worker(python, 2, 0, &[])
     }
 
-    /// Like `worker`, but with support for large data.
-    pub(crate) fn worker_with_data(&mut self, python: &str) -> usize {
-        self.worker_of(protocol::VERSION_WITH_PARTS, python, 1)
-    }
-
-    /// Connects a worker of protocol version 3 that asks to resume the `held` attempts, and waits for the answers.
+    /// Connects a worker that asks to resume the `held` attempts, and waits for the answers.
     pub(crate) fn join(&mut self, slots: u16, labels: &[&str], held: &[(Uuid, u32)]) -> usize {
-        let at = self.worker_of(protocol::VERSION_WITH_EXTENSIONS, "3.11.7", slots);
+        let at = self.connect_worker(WorkerMode::Push, protocol::VERSION, "3.11.7", slots, 0);
         for frame in [Extension::Held(held.to_vec()), Extension::Join { labels: labels.to_vec() }] {
             self.simulation.send(self.workers[at].client, frame.to_bytes());
         }
@@ -162,16 +160,14 @@ impl Played {
         at
     }
 
-    /// Connects a worker of protocol version 4 that accepts tasks in advance.
-    pub(crate) fn newest_worker(&mut self, slots: u16, labels: &[&str]) -> usize {
-        let at = self.worker_with_window(4, "3.11.7", slots, 16);
-        self.simulation.send(self.workers[at].client, Extension::Join { labels: labels.to_vec() }.to_bytes());
-        at
+    /// Connects a worker with these labels that accepts tasks of short functions in advance.
+    pub(crate) fn worker_with_reserve(&mut self, slots: u16, labels: &[&str]) -> usize {
+        self.push_worker("3.11.7", slots, 16, labels)
     }
 
     /// Connects a worker of an application, with one slot and a reserve.
     pub(crate) fn app_worker(&mut self, mode: WorkerMode, labels: &[&str]) -> usize {
-        let at = self.connect_worker(mode, 5, "3.11.7", 1, 16);
+        let at = self.connect_worker(mode, protocol::APP_VERSION, "3.11.7", 1, 16);
         self.simulation.send(self.workers[at].client, Extension::Join { labels: labels.to_vec() }.to_bytes());
         self.request_tasks(at, 17);
         at
@@ -210,17 +206,10 @@ impl Played {
         self.simulation.reset(self.workers[worker].client);
     }
 
-    /// Connects a worker that accepts tasks of short functions in advance.
-    pub(crate) fn worker_with_reserve(&mut self, slots: u16) -> usize {
-        self.worker_with_window(protocol::VERSION, "3.11.7", slots, 16)
-    }
-
-    fn worker_of(&mut self, version: u16, python: &str, slots: u16) -> usize {
-        self.worker_with_window(version, python, slots, 0)
-    }
-
-    fn worker_with_window(&mut self, version: u16, python: &str, slots: u16, window: u16) -> usize {
-        self.connect_worker(WorkerMode::Push, version, python, slots, window)
+    fn push_worker(&mut self, python: &str, slots: u16, window: u16, labels: &[&str]) -> usize {
+        let at = self.connect_worker(WorkerMode::Push, protocol::VERSION, python, slots, window);
+        self.simulation.send(self.workers[at].client, Extension::Join { labels: labels.to_vec() }.to_bytes());
+        at
     }
 
     fn connect_worker(
@@ -274,19 +263,18 @@ impl Played {
             }
             used = protocol::OPENING;
         }
-        while let Outcome::Done { value, used: more } = protocol::read_any_frame(&worker.received[used..]) {
+        while let Outcome::Done { value, used: more } = protocol::read_frame(&worker.received[used..]) {
             used += more;
-            if let AnyFrame::Extension(Extension::Resumed { attempt, is_granted }) = value {
+            if let Frame::Extension(Extension::Resumed { attempt, is_granted }) = value {
                 worker.answers.push((attempt, is_granted));
             }
-            if let AnyFrame::Extension(Extension::Inputs { attempt, inputs, .. }) = &value {
+            if let Frame::Extension(Extension::Inputs { attempt, inputs, .. }) = &value {
                 worker
                     .inputs
                     .entry(*attempt)
                     .or_default()
                     .extend(inputs.iter().map(|(value, _)| value.to_vec()));
             }
-            let AnyFrame::Base(value) = value else { continue };
             match value {
                 Frame::NewTask(tasks) => worker.tasks.extend(tasks.map(|task| (task.id, task.attempt))),
                 Frame::Data(piece) => worker.data.extend_from_slice(piece.bytes),

@@ -3,7 +3,7 @@
 use crate::played::Played;
 use crate::scenario::NODE;
 use faas::Uuid;
-use faas::config::{Limits, RetryPolicy};
+use faas::{Limits, RetryPolicy};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use sim::for_seeds;

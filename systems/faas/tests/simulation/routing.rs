@@ -1,7 +1,7 @@
 //! Tests that a function with a `queue` runs only on workers with a label of that name, even if tasks and workers are on different cores.
 
 use crate::played::{Played, function};
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::{Value, json};
 use sim::for_seeds;
 use std::time::Duration;
@@ -26,24 +26,19 @@ fn assert_missing(played: &mut Played, task: &str, expected: &str) {
 fn tasks_without_a_suitable_worker_explain_why_and_block_no_others() {
     for_seeds(SEEDS, |seed| {
         let mut played = Played::new(seed, 1 + (seed % 4) as u16, Limits::default());
-        let [on_gpu, with_env] =
-            [("queue", json!("gpu")), ("env", json!({"A": "b"}))].map(|(setting, value)| {
-                let function = register_with(&mut played, setting, value);
-                played.call(&function, json!({"priority": 5}))
-            });
+        let function = register_with(&mut played, "queue", json!("gpu"));
+        let on_gpu = played.call(&function, json!({"priority": 5}));
         let function = played.register(None);
         let plain = played.call(&function, Value::Null);
         assert_missing(&mut played, &plain, "no worker is connected");
 
-        let released = played.worker_with_data("3.11.7");
-        let attempt = played.task(released);
+        let unlabelled = played.worker("3.11.7");
+        let attempt = played.task(unlabelled);
         assert_eq!(attempt.0.to_string(), plain);
-        played.complete(released, attempt, b"value");
+        played.complete(unlabelled, attempt, b"value");
         played.simulation.run_for(600 * SECOND);
-        assert_missing(&mut played, &with_env, "upgrade the workers");
 
         let other = played.join(2, &["ssd"], &[]);
-        assert_eq!(played.task(other).0.to_string(), with_env);
         assert_eq!(played.task_within(other, SECOND), None);
         assert_missing(&mut played, &on_gpu, "--label gpu");
 
@@ -53,7 +48,7 @@ fn tasks_without_a_suitable_worker_explain_why_and_block_no_others() {
 }
 
 #[test]
-fn backlog_on_the_core_of_a_labelled_worker_does_not_starve_its_queue() {
+fn backlog_on_the_core_of_a_worker_with_reserve_does_not_starve_its_queue() {
     for_seeds(SEEDS, |seed| {
         let mut played = Played::new(seed, 2, Limits::default());
         let plain = played.register(None);

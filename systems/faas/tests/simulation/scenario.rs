@@ -1,12 +1,12 @@
 //! A randomized scenario of clients and failing workers, and the checks on its results.
 
 use crate::http::{field, request, responses};
-use faas::config::{ApiCompatibility, Config, Limits, Mode, RetryPolicy, Tokens, Workers};
-use faas::dispatch::WorkerMode;
-use faas::dispatch::protocol::{
-    self, Ack, AttemptEnd, Frame, Registration, Report, ReportFrame, ReturnReason, Session,
+use data_encoding::BASE64;
+use faas::protocol::{
+    self, Ack, AttemptEnd, Extension, Frame, Registration, Report, ReportFrame, ReturnReason, Session,
+    WorkerMode,
 };
-use faas::{Faas, Uuid, base64};
+use faas::{Access, ApiCompatibility, Config, Faas, Limits, Mode, RetryPolicy, Role, Storage, Uuid, Workers};
 use machine::{Address, NodeId};
 use sim::{BrokenGuarantees, Client, Faults, Setup, Simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,19 +28,20 @@ pub(crate) const FUNCTION: &[u8] = b"\x80\x02cposixpath\njoin\nq\x00.";
 
 pub(crate) fn config(mode: Mode) -> Config {
     Config {
+        role: Role::Both,
         http: Address::Ip(([127, 0, 0, 1], 8000).into()),
         workers: Workers::External(Address::Ip(([127, 0, 0, 1], 5555).into())),
         mode,
         compatibility: ApiCompatibility::STRICT,
-        tokens: Tokens::default(),
-        allows_other_users: false,
-        host_names: Vec::new(),
+        access: Access::default(),
+        stopping_workers_timeout: None,
         limits: Limits {
             retries: RetryPolicy { attempts_max: 50, ..Limits::default().retries },
             ..Limits::default()
         },
-        is_durable: true,
+        storage: Storage::Log,
         log_line: |_| {},
+        log_warning: |_| {},
     }
 }
 
@@ -132,6 +133,7 @@ impl Scenario {
                 remarks: "",
             },
         );
+        bytes.extend(Extension::Join { labels: Vec::new() }.to_bytes());
         if self.mode == Mode::Pull {
             protocol::write_request(&mut bytes, u32::from(slots + window));
         }
@@ -312,7 +314,9 @@ impl Scenario {
                 open += 1;
                 continue;
             }
-            let result = base64::decode(field(&body, "result").unwrap_or_default().as_bytes())?;
+            let result = BASE64
+                .decode(field(&body, "result").unwrap_or_default().as_bytes())
+                .map_err(|error| error.to_string())?;
             let result = String::from_utf8_lossy(&result).into_owned();
             if result.starts_with(LATE) {
                 return Err(format!("{id} has the result of an old attempt"));
@@ -331,9 +335,7 @@ impl Scenario {
     }
 
     pub(crate) fn register(&mut self) -> Result<(), String> {
-        let mut code = Vec::new();
-        base64::encode(FUNCTION, &mut code);
-        let body = format!("{{\"name\":\"f\",\"payload\":\"{}\"}}", String::from_utf8_lossy(&code));
+        let body = format!("{{\"name\":\"f\",\"payload\":\"{}\"}}", BASE64.encode(FUNCTION));
         let (_, responses) = self.ask(&[request("POST", "/register_function", &body)])?;
         let (status, body) = &responses[0];
         self.function = field(body, "function_id");

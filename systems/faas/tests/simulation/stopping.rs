@@ -2,8 +2,8 @@
 
 use crate::played::{Played, STOPPING_WORKERS_TIMEOUT};
 use crate::scenario::NODE;
+use faas::Limits;
 use faas::Uuid;
-use faas::config::Limits;
 use serde_json::Value;
 use sim::for_seeds;
 use std::time::Duration;

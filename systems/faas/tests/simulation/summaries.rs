@@ -1,7 +1,7 @@
 //! The summary in the log of tasks that no worker can run, and of evicted results.
 
 use crate::played::{Played, function};
-use faas::config::Limits;
+use faas::Limits;
 use serde_json::{Value, json};
 use sim::for_seeds;
 use std::cell::RefCell;

@@ -3,8 +3,8 @@
 
 use crate::played::{Played, call};
 use crate::scenario::NODE;
+use faas::Limits;
 use faas::Uuid;
-use faas::config::Limits;
 use serde_json::{Value, json};
 use sim::{Counts, for_seeds};
 use std::time::Duration;

@@ -1,11 +1,12 @@
 //! The options that select where functions, tasks and results are stored.
 
+use super::readiness;
 use clap::Args;
 use cli::options::values;
 use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
 use cli::security::tls_options::DialOptions;
-use faas::config::{RedisUrl, SharedStore};
+use faas::{RedisUrl, SharedStore};
 use reactor::ExitError;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -86,10 +87,12 @@ impl StoreOptions {
         } else if let Some(password) = std::env::var(PASSWORD_VARIABLE).ok().filter(|text| !text.is_empty()) {
             url.set_password(&password);
         }
-        let mut shared = SharedStore::new(url);
-        shared.lease = self.store_lease;
-        shared.reread_password = reread_password;
-        Ok(Some(shared))
+        Ok(Some(SharedStore {
+            url,
+            lease: self.store_lease,
+            on_first_attempt: readiness::report,
+            reread_password,
+        }))
     }
 
     fn warn_about_exposure(&self, url: &RedisUrl) {
@@ -142,7 +145,7 @@ fn reread_password() -> Option<String> {
 
 fn read_password(path: &Path) -> Result<String, String> {
     let text = cli::text::decode(&std::fs::read(path).map_err(|error| error.to_string())?)?;
-    match text.trim_start_matches('\u{feff}').trim().lines().collect::<Vec<_>>()[..] {
+    match text.trim().lines().collect::<Vec<_>>()[..] {
         [password] => Ok(password.into()),
         _ => Err("it must have exactly one line, which is the password".into()),
     }

@@ -1,8 +1,7 @@
 //! `faas worker --app`: imports the application once before the worker starts, to learn its tasks and to report a broken deployment.
 
 use cli::process::logs::{self, Level};
-use faas::python;
-use faas::worker::{App, Config, Schedule, Settings};
+use faas::worker::{App, BOOTSTRAP, Config, SOURCE, SOURCE_VARIABLE, Schedule};
 use reactor::ExitError;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
@@ -17,13 +16,9 @@ pub(super) fn queues<'a>(labels: &'a [String], only: &'a [String]) -> Vec<Option
     labels.iter().chain(only).map(|queue| Some(queue.as_str())).chain(has_default.then_some(None)).collect()
 }
 
-/// Changes the settings of an ordinary worker to those of a worker for the application at `target`.
-pub(super) fn configure(
-    settings: &mut Settings,
-    target: &str,
-    queues: &[Option<&str>],
-) -> Result<(), ExitError> {
-    if settings.config.token.is_empty() {
+/// Changes the configuration of an ordinary worker to that of a worker for the application at `target`.
+pub(super) fn configure(config: &mut Config, target: &str, queues: &[Option<&str>]) -> Result<(), ExitError> {
+    if config.token.is_empty() {
         return Err(ExitError::misuse(
             "--app runs tasks without a sandbox, so the worker and its service need --auth-file",
         ));
@@ -31,15 +26,19 @@ pub(super) fn configure(
     let failure = |why| ExitError::machine(format!("--app {target}: {why}"));
     let directory = std::env::current_dir()
         .map_err(|error| failure(format!("the working directory is unusable: {error}")))?;
-    let app =
-        App { target: target.into(), directory: directory.to_string_lossy().into(), env: environment() };
-    let description = describe(&app, &settings.config).map_err(|error| failure(error.to_string()))?;
-    settings.labels = App::labels(&description, queues).map_err(failure)?;
+    let mut app = App {
+        target: target.into(),
+        directory: directory.to_string_lossy().into(),
+        env: environment(),
+        schedules: Vec::new(),
+    };
+    let description = describe(&app, config).map_err(|error| failure(error.to_string()))?;
+    config.labels = App::labels(&description, queues).map_err(failure)?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-    settings.schedules = Schedule::parse_all(&description, now_ms).map_err(failure)?;
-    settings.app = Some(app);
+    app.schedules = Schedule::parse_all(&description, now_ms).map_err(failure)?;
+    config.app = Some(app);
     // The limits are not applied, so the message about a crash must not name them.
-    let limits = &mut settings.config.slot_limits;
+    let limits = &mut config.sandbox.limits;
     (limits.memory, limits.file_size, limits.cpu) = (0, 0, Duration::ZERO);
     Ok(())
 }
@@ -61,9 +60,9 @@ fn environment() -> Vec<(Box<str>, Box<str>)> {
 
 /// Returns the first line of the zygote's output. A traceback goes to this process's standard error.
 fn describe(app: &App, config: &Config) -> io::Result<String> {
-    let mut child = Command::new(&*config.python)
-        .args(["-c", python::BOOTSTRAP])
-        .env(python::SOURCE_VARIABLE, python::SOURCE)
+    let mut child = Command::new(&*config.python.program)
+        .args(["-c", BOOTSTRAP])
+        .env(SOURCE_VARIABLE, SOURCE)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;

@@ -60,7 +60,7 @@ const FUNCTIONS = [
   { name: "ID", of: (row) => row.function_id, kind: () => "id wrapped" },
 ];
 
-const failures = (/** @type {Worker} */ { failed, cancelled = 0 }) => failed - cancelled;
+const failures = (/** @type {Worker} */ { failed, cancelled }) => failed - cancelled;
 
 /** @type {KitColumn<Worker>[]} */
 const WORKERS = [
@@ -70,7 +70,7 @@ const WORKERS = [
   { name: "Tasks", of: (row) => row.tasks, number: true },
   { name: "Done", of: (row) => row.done, show: kit.whole, number: true },
   { name: "Failed", of: failures, show: kit.whole, number: true, kind: (row) => (failures(row) ? "bad" : "") },
-  { name: "Cancelled", of: (row) => row.cancelled ?? 0, show: kit.whole, number: true },
+  { name: "Cancelled", of: (row) => row.cancelled, show: kit.whole, number: true },
   { name: "Mode", of: (row) => row.mode },
   { name: "PID", of: (row) => row.pid, number: true },
   { name: "Python", of: (row) => row.python },

@@ -64,9 +64,8 @@ export interface Worker {
   tasks: number;
   done: number;
   failed: number;
-  /** Dispatchers of an earlier version omit these two fields. */
-  cancelled?: number;
-  task_ids?: string[];
+  cancelled: number;
+  task_ids: string[];
   python: string;
   dill: string;
   jails: string[];

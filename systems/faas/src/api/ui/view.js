@@ -29,7 +29,7 @@ export function duration(/** @type {number} */ seconds) {
 
 /** Maps the IDs of running tasks to their workers. */
 export const workers_by_task = (/** @type {Worker[]} */ workers) =>
-  new Map(workers.flatMap((worker) => (worker.task_ids ?? []).map((id) => [id, worker])));
+  new Map(workers.flatMap((worker) => worker.task_ids.map((id) => [id, worker])));
 
 export const find = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
 

@@ -43,7 +43,7 @@ const GROUP_NAME_MAX: usize = 255;
 const GROUP_NUMBER_MAX: u64 = (1 << 53) - 1;
 
 /// The body of `POST /execute_function`.
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub struct Execute<'b> {
     /// The function.
     pub function: Uuid,
@@ -55,14 +55,10 @@ pub struct Execute<'b> {
     pub options: CallOptions,
     /// The hashes of the large arguments, which are uploaded separately from the payload.
     pub data: Arc<[DataId]>,
-}
-
-/// A call, including the fields that the public [`Execute`] does not have.
-#[derive(Debug)]
-pub(crate) struct CallForm<'b> {
-    pub execute: Execute<'b>,
+    /// The task's ID, if the client has chosen it.
     pub id: Option<Uuid>,
-    pub links: Option<Arc<Links>>,
+    /// The task's inputs and group.
+    pub(crate) links: Option<Arc<Links>>,
 }
 
 #[derive(Deserialize)]
@@ -101,7 +97,7 @@ struct BatchBody<'b> {
 
 impl<'b> ExecuteBody<'b> {
     /// Returns `None` if a value is invalid.
-    fn parse(self) -> Option<CallForm<'b>> {
+    fn parse(self) -> Option<Execute<'b>> {
         let id = match self.task_id {
             Some(text) => Some(Uuid::parse(text)?),
             None => None,
@@ -138,8 +134,8 @@ impl<'b> ExecuteBody<'b> {
             data.iter().map(|id| DataId::parse(id)).collect::<Option<_>>()?
         };
         let function = Uuid::parse(&self.function_id)?;
-        let execute = Execute { function, payload: self.payload, timeout_ms, options, data };
-        Some(CallForm { execute, id, links: Links::new(inputs, group) })
+        let links = Links::new(inputs, group);
+        Some(Execute { function, payload: self.payload, timeout_ms, options, data, id, links })
     }
 }
 
@@ -164,10 +160,6 @@ fn delay_milliseconds(seconds: f64) -> Option<u64> {
 
 /// Parses the body of `POST /execute_function`.
 pub fn execute(body: &[u8]) -> Result<Execute<'_>, ValidationError> {
-    call_form(body).map(|form| form.execute)
-}
-
-pub(crate) fn call_form(body: &[u8]) -> Result<CallForm<'_>, ValidationError> {
     if let Some(execute) = serde_json::from_slice(body).ok().and_then(ExecuteBody::parse) {
         return Ok(execute);
     }
@@ -181,10 +173,6 @@ pub(crate) fn call_form(body: &[u8]) -> Result<CallForm<'_>, ValidationError> {
 
 /// Parses a batch of at most `calls_max` calls.
 pub fn batch(body: &[u8], calls_max: usize) -> Result<Vec<Execute<'_>>, ValidationError> {
-    Ok(call_forms(body, calls_max)?.into_iter().map(|form| form.execute).collect())
-}
-
-pub(crate) fn call_forms(body: &[u8], calls_max: usize) -> Result<Vec<CallForm<'_>>, ValidationError> {
     if let Ok(BatchBody { tasks }) = serde_json::from_slice::<BatchBody<'_>>(body)
         && tasks.len() <= calls_max
     {
@@ -208,7 +196,7 @@ pub(crate) fn call_forms(body: &[u8], calls_max: usize) -> Result<Vec<CallForm<'
 }
 
 /// Parses one call from generic JSON, or adds its errors to `errors`.
-fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<CallForm<'static>> {
+fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Execute<'static>> {
     let under = |name: &'static str| -> Vec<&str> { place.iter().copied().chain([name]).collect() };
     let before = errors.len();
     let function = errors.uuid(fields, &under("function_id"));
@@ -236,14 +224,15 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Cal
         priority: priority.unwrap_or(0) as i8,
         reads_data: fields.get("data").is_some_and(Value::is_array),
     };
-    let execute = Execute {
+    Some(Execute {
         function: function?,
         payload: payload?.to_owned().into(),
         timeout_ms: timeout.map(|timeout| milliseconds(Some(timeout)).max(1)),
         options,
         data: data.into(),
-    };
-    Some(CallForm { execute, id, links })
+        id,
+        links,
+    })
 }
 
 /// Parses a call's inputs and group from generic JSON, and adds their errors to `errors`.

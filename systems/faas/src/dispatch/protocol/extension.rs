@@ -1,8 +1,7 @@
-//! The frames that version 3 and later versions add. The service and the worker send them only after the service's reply to the worker's
-//! registration has confirmed the version.
+//! The frames of kind 11 and above. The service sends them only after its welcome, and the worker only after its registration.
 //!
-//! To add a frame, add a variant to [`Extension`] with the next kind. If the current version has been released, also
-//! define a new version, which the worker offers with another bit of its registration.
+//! To add a frame, add a variant to [`Extension`] with the next kind. The previous release cannot read that frame, so also define a new
+//! protocol version, and send the frame only to a peer that has it.
 
 use super::frame_writer::FrameWriter;
 use super::{Item, items};
@@ -18,10 +17,9 @@ const INPUTS: u8 = 15;
 const OUTPUT: u8 = 16;
 const BLOCKED: u8 = 17;
 
-/// A frame of [version 3](super::VERSION_WITH_EXTENSIONS) or later. Its fields are encoded in the order of their
+/// A frame of kind 11 or above. Its fields are encoded in the order of their
 /// declaration. A list fills the rest of the body and, unless noted, has at most [`ITEMS_MAX`](super::ITEMS_MAX) items.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Extension<'a> {
     /// Kind 11, from the worker: the attempts that the worker still holds from earlier connections (sessions), as task IDs and attempt
     /// numbers. These frames precede `Join`.

@@ -5,10 +5,7 @@
 //! cancellation depends on its task. [`FrameSender::send`] therefore queues frames behind everything pending. An
 //! independent frame, such as a heartbeat, is written directly to the connection and goes out between two parts.
 
-use super::{
-    AnyFrame, DataPiece, Frame, HEADER, PART_MAX, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS,
-    VERSION_WITH_RETRIES, read_any_frame, write_data_head, write_part_head,
-};
+use super::{DataPiece, Frame, HEADER, PART_MAX, read_frame, write_data_head, write_part_head};
 use machine::blob::BLOB_MIN;
 use machine::{Blob, ConnId, Context};
 use std::collections::VecDeque;
@@ -17,8 +14,6 @@ use wire::Outcome;
 /// Sends frames and data on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct FrameSender {
-    /// The negotiated protocol version, or 0 until the service has accepted the worker's registration.
-    version: u16,
     waiting: VecDeque<Outgoing>,
 }
 
@@ -33,25 +28,6 @@ enum Outgoing {
 }
 
 impl FrameSender {
-    pub(crate) fn set_version(&mut self, version: u16) {
-        self.version = version;
-    }
-
-    /// Whether the peer accepts PART and DATA frames.
-    pub(crate) fn takes_data(&self) -> bool {
-        self.version >= VERSION_WITH_PARTS
-    }
-
-    /// Whether the peer accepts [`Extension`](super::Extension) frames.
-    pub(crate) fn takes_extensions(&self) -> bool {
-        self.version >= VERSION_WITH_EXTENSIONS
-    }
-
-    /// Whether the peer supports [`VERSION_WITH_RETRIES`].
-    pub(crate) fn knows_retries(&self) -> bool {
-        self.version >= VERSION_WITH_RETRIES
-    }
-
     /// Whether any output is waiting for the connection to become writable.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
@@ -71,7 +47,7 @@ impl FrameSender {
 
     /// Like [`send`](Self::send), but takes a `Blob`, so that the caller can keep a reference to the frames without copying them.
     pub(crate) fn send_blob(&mut self, conn: ConnId, frames: Blob, cx: &mut impl Context) {
-        if !self.is_waiting() && (!self.takes_data() || frames.len() <= PART_MAX) {
+        if !self.is_waiting() && frames.len() <= PART_MAX {
             return write(conn, frames, cx);
         }
         let (mut begin, mut at) = (0, 0);
@@ -92,7 +68,7 @@ impl FrameSender {
         self.proceed(conn, cx);
     }
 
-    /// Sends data after all pending output. The peer must [accept data](Self::takes_data).
+    /// Sends data after all pending output.
     pub(crate) fn send_data(&mut self, conn: ConnId, id: [u8; 32], bytes: Blob, cx: &mut impl Context) {
         self.waiting.push_back(Outgoing::Data(id, bytes, 0));
         self.proceed(conn, cx);
@@ -168,7 +144,7 @@ impl FrameParts {
     /// Adds the next part. Returns the frame once it is complete, for [`read_whole`] to parse.
     pub(crate) fn add(&mut self, part: &[u8]) -> Result<Option<Vec<u8>>, String> {
         self.0.extend_from_slice(part);
-        let length = match read_any_frame(&self.0) {
+        let length = match read_frame(&self.0) {
             Outcome::Partial { .. } => return Ok(None),
             Outcome::Done { used, .. } => used,
             Outcome::Fault(why) => return Err(why),
@@ -181,9 +157,9 @@ impl FrameParts {
 }
 
 /// Reads a frame that came in parts.
-pub(crate) fn read_whole(bytes: &[u8]) -> Result<AnyFrame<'_>, String> {
-    match read_any_frame(bytes) {
-        Outcome::Done { value: AnyFrame::Base(Frame::Part(_) | Frame::Data(_)), .. } => {
+pub(crate) fn read_whole(bytes: &[u8]) -> Result<Frame<'_>, String> {
+    match read_frame(bytes) {
+        Outcome::Done { value: Frame::Part(_) | Frame::Data(_), .. } => {
             Err("PART and DATA frames cannot be nested".to_owned())
         }
         Outcome::Done { value, .. } => Ok(value),

@@ -97,9 +97,9 @@ pub struct Report<'a> {
     pub run_us: u64,
     /// How the attempt ended.
     pub end: AttemptEnd<'a>,
-    /// The task's output, at most [`PRINTED_MAX`](super::PRINTED_MAX) bytes.
+    /// The task's output, at most `PRINTED_MAX` bytes.
     pub printed: &'a [u8],
-    /// The traceback, with the same limit as the output. A version 1 worker leaves it empty.
+    /// The traceback, with the same limit as the output.
     pub traceback: &'a str,
     /// The hashes of the data that the value refers to. That data is sent before the report. For a returned task, these
     /// are instead the hashes of the data that the worker lacks.

@@ -3,10 +3,9 @@
 //! separate frames and identified by their hashes.
 
 use super::frame_writer::FrameWriter;
-use super::{FrameKind, Item, Items};
+use super::{FrameKind, Item};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
-use std::marker::PhantomData;
 use std::time::Duration;
 
 /// The flags of a task. `HAS_CODE` means that the function's code is included, `HAS_DATA` that data hashes follow the
@@ -31,29 +30,15 @@ pub struct Task<'a> {
     pub code: Option<&'a [u8]>,
     /// The pickled pair of arguments and keyword arguments.
     pub payload: &'a [u8],
-    /// The data that the payload refers to, which was sent earlier. Always empty for a version 1 worker.
+    /// The data that the payload refers to, which was sent earlier.
     pub data: &'a [[u8; 32]],
-    /// Whether the client can fetch large parts of the result by hash. Never set for a version 1 worker.
+    /// Whether the client can fetch large parts of the result by hash.
     pub reads_data: bool,
-}
-
-/// A task and the number of its retries so far, which only a worker of version 6 or later receives. The released [`Task`] cannot gain a
-/// field.
-type WithRetried<'a> = (Task<'a>, Option<u16>);
-
-impl<'a> Items<'a, Task<'a>> {
-    pub(crate) fn with_retried(self) -> Items<'a, WithRetried<'a>> {
-        Items(self.0, PhantomData)
-    }
+    /// The number of the task's retries so far. Only an application's worker receives it.
+    pub retried: Option<u16>,
 }
 
 impl<'a> Item<'a> for Task<'a> {
-    fn read(body: &mut BodyReader<'a>) -> Result<Self, InvalidBody> {
-        WithRetried::read(body).map(|(task, _)| task)
-    }
-}
-
-impl<'a> Item<'a> for WithRetried<'a> {
     fn read(body: &mut BodyReader<'a>) -> Result<Self, InvalidBody> {
         let (id, attempt) = (body.uuid()?, body.u32()?);
         let function = body.uuid()?;
@@ -70,16 +55,7 @@ impl<'a> Item<'a> for WithRetried<'a> {
             return Err("a task is flagged as having data, but lists no data IDs");
         }
         let reads_data = flags & READS_DATA != 0;
-        Ok((Task { id, attempt, function, timeout, code, payload, data, reads_data }, retried))
-    }
-}
-
-impl Task<'_> {
-    /// Returns the encoded size of the task, in bytes.
-    #[must_use]
-    pub fn length(&self) -> usize {
-        let data = if self.data.is_empty() { 0 } else { 2 + self.data.as_flattened().len() };
-        45 + self.code.map_or(0, |code| 4 + code.len()) + self.payload.len() + data
+        Ok(Task { id, attempt, function, timeout, code, payload, data, reads_data, retried })
     }
 }
 
@@ -96,17 +72,13 @@ impl<'v> TaskFrame<'v> {
     /// Adds a task. A frame may hold at most [`ITEMS_MAX`](super::ITEMS_MAX) tasks and [`BODY_MAX`](super::BODY_MAX)
     /// bytes.
     pub fn push(&mut self, task: &Task<'_>) {
-        self.push_with_retried(task, None);
-    }
-
-    pub(crate) fn push_with_retried(&mut self, task: &Task<'_>, retried: Option<u16>) {
         let timeout = u32::try_from(task.timeout.as_millis()).unwrap_or(u32::MAX);
         self.0.uuid(task.id).u32(task.attempt).uuid(task.function).u32(timeout);
         let has_data = if task.data.is_empty() { 0 } else { HAS_DATA };
         let reads_data = if task.reads_data { READS_DATA } else { 0 };
-        let has_retried = if retried.is_some() { HAS_RETRIED } else { 0 };
+        let has_retried = if task.retried.is_some() { HAS_RETRIED } else { 0 };
         self.0.byte(u8::from(task.code.is_some()) | has_data | reads_data | has_retried);
-        if let Some(retried) = retried {
+        if let Some(retried) = task.retried {
             self.0.u16(retried);
         }
         if let Some(code) = task.code {
@@ -120,7 +92,7 @@ impl<'v> TaskFrame<'v> {
 
     /// Returns the current length of the body, in bytes.
     #[must_use]
-    pub fn length(&self) -> usize {
+    pub(crate) fn length(&self) -> usize {
         self.0.length()
     }
 

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::restrictions::restrictions_of;
+use std::assert_matches;
 
 const TASK: Uuid = Uuid(u128::from_be_bytes([7; 16]));
 const SESSION: Session = Session(u64::MAX - 1);
@@ -11,7 +12,7 @@ const PIECE: DataPiece<'static> = DataPiece { id: [3; 32], length: 9, offset: 4,
 
 fn registration() -> Registration<'static> {
     Registration {
-        version: VERSION_WITH_PARTS,
+        version: VERSION,
         worker: Uuid(3),
         mode: WorkerMode::Pull,
         slots: 4,
@@ -35,9 +36,14 @@ fn tasks() -> Vec<Task<'static>> {
         payload: b"arguments",
         data: &[],
         reads_data: false,
+        retried: None,
     };
     let second = Task { id: Uuid(8), attempt: 3, timeout: Duration::ZERO, code: None, payload: b"", ..first };
-    vec![first, second, Task { data: &[[1; 32], [2; 32]], reads_data: true, ..first }]
+    vec![
+        first,
+        second,
+        Task { data: &[[1; 32], [2; 32]], reads_data: true, retried: Some(u16::MAX), ..first },
+    ]
 }
 
 fn reports() -> Vec<Report<'static>> {
@@ -67,11 +73,7 @@ fn reports() -> Vec<Report<'static>> {
 fn frame_of_tasks(tasks: &[Task<'_>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut frame = TaskFrame::begin(&mut bytes);
-    for task in tasks {
-        let before = frame.length();
-        frame.push(task);
-        assert_eq!(frame.length() - before, task.length());
-    }
+    tasks.iter().for_each(|task| frame.push(task));
     frame.end();
     bytes
 }
@@ -111,7 +113,7 @@ fn frames() -> Vec<Vec<u8>> {
         written(|into| write_reports_ack(into, &[(TASK, 1), (TASK, 2)])),
         written(|into| write_heartbeat(into, Heartbeat { running: 1, waiting: 2, is_leaving: true })),
         written(|into| write_cancel(into, TASK, 5)),
-        written(|into| write_welcome(into, Duration::from_millis(500), SESSION, VERSION_WITH_PARTS)),
+        written(|into| write_welcome(into, Duration::from_millis(500), SESSION, APP_VERSION)),
         frame_of_data(&PIECE),
     ]
 }
@@ -147,7 +149,7 @@ fn frames_round_trip() {
     assert_eq!(reports.collect::<Vec<_>>(), [(TASK, 1), (TASK, 2)]);
     assert_eq!(frames[9], Frame::Heartbeat(Heartbeat { running: 1, waiting: 2, is_leaving: true }));
     assert_eq!(frames[10], Frame::Cancel(TASK, 5));
-    assert_eq!(frames[11], Frame::Ack(welcome(VERSION_WITH_PARTS)));
+    assert_eq!(frames[11], Frame::Ack(welcome(APP_VERSION)));
     assert_eq!(frames[12], Frame::Data(PIECE));
 }
 
@@ -163,7 +165,7 @@ fn truncated_frame_is_incomplete() {
             }
         }
         let twice = [&bytes[..], &bytes[..]].concat();
-        assert!(matches!(read_frame(&twice), Outcome::Done { used, .. } if used == bytes.len()));
+        assert_matches!(read_frame(&twice), Outcome::Done { used, .. } if used == bytes.len());
     }
 }
 
@@ -185,7 +187,7 @@ fn body_with_wrong_length_is_rejected() {
         }
         let mut lengthened = [&bytes[..], &[0]].concat();
         lengthened[..4].copy_from_slice(&((bytes.len() + 1 - HEADER) as u32).to_le_bytes());
-        assert!(matches!(read_frame(&lengthened), Outcome::Fault(_)), "{bytes:?}");
+        assert_matches!(read_frame(&lengthened), Outcome::Fault(_), "{bytes:?}");
     }
 }
 
@@ -195,7 +197,7 @@ fn invalid_frames_are_refused_with_a_reason() {
         Outcome::Fault(why) => assert!(why.contains(words), "{why}"),
         other => panic!("{other:?}"),
     };
-    check(&[0, 0, 0, 0, 11, 0, 0, 0], "malformed header");
+    check(&[0, 0, 0, 0, 18, 0, 0, 0], "its kind is unknown");
     check(&[0, 0, 0, 0, 0, 0, 0, 0], "malformed header");
     check(&[0, 0, 0, 0, 4, 1, 0, 0], "malformed header");
     check(&[255, 255, 255, 255, 3, 0, 0, 0], "over the limit");
@@ -221,13 +223,22 @@ fn invalid_frames_are_refused_with_a_reason() {
 }
 
 #[test]
-fn version_1_encoding_is_unchanged() {
-    let old = Registration { version: VERSION, ..registration() };
-    assert_eq!(whole(&written(|into| write_registration(into, &old))), Frame::Registration(old));
-    // In version 1, a report ends with the printed output and a task ends with its payload.
+fn registration_has_one_bit_for_each_version() {
+    for (version, bits) in (1..).zip([0_u16, 0x8000, 0xc000, 0xe000, 0xf000, 0xf800]) {
+        let registration = Registration { version, restrictions: 1, remarks: "", ..registration() };
+        let bytes = written(|into| write_registration(into, &registration));
+        assert!(bytes.ends_with([(bits | 1).to_le_bytes(), [0; 2]].as_flattened()), "{version}");
+        assert_eq!(whole(&bytes), Frame::Registration(registration));
+    }
+}
+
+#[test]
+fn encoding_of_tasks_and_reports_is_unchanged() {
     let report = Report { end: AttemptEnd::Completed(b"value"), traceback: "", data: &[], ..reports()[0] };
     assert!(frame_of_reports(&[report]).ends_with(b"\0\x05\0\0\0value\x03\0\0\0hi\n"));
     assert!(frame_of_tasks(&tasks()[..1]).ends_with(b"\x01\x0a\0\0\0a function\x09\0\0\0arguments"));
+    let retried = Task { retried: Some(2), ..tasks()[1] };
+    assert!(frame_of_tasks(&[retried]).ends_with(b"\x08\x02\0\0\0\0\0"));
 }
 
 #[test]
@@ -240,7 +251,7 @@ fn reassembles_frame_from_parts_of_any_size() {
             let (last, others) = found.split_last().expect("there should be at least one part");
             assert!(others.iter().all(Option::is_none), "cut at {length}");
             let last = last.as_deref().expect("the last part should complete the frame");
-            assert_eq!(read_whole(last), Ok(AnyFrame::Base(whole(bytes))), "cut at {length}");
+            assert_eq!(read_whole(last), Ok(whole(bytes)), "cut at {length}");
         }
         assert!(FrameParts::default().add(&[&bytes[..], &[0]].concat()).is_err());
     }
@@ -273,7 +284,7 @@ fn many_acknowledgements_take_several_frames() {
 #[test]
 fn only_an_opening_of_this_protocol_is_accepted() {
     let ours = written(write_opening);
-    assert_eq!(read_opening(&ours), Outcome::Done { value: VERSION, used: OPENING });
+    assert_eq!(read_opening(&ours), Outcome::Done { value: OPENING_VERSION, used: OPENING });
     for cut in 0..OPENING {
         assert_eq!(read_opening(&ours[..cut]), Outcome::Partial { need: OPENING }, "cut at {cut}");
     }
@@ -308,26 +319,9 @@ fn extensions_round_trip_and_reject_trailing_bytes() {
         Extension::Inputs { attempt, first: 5, inputs: vec![(b"value", &[]), (b"", &[[1; 32], [2; 32]])] },
     ] {
         let mut bytes = frame.to_bytes();
-        assert_eq!(
-            read_any_frame(&bytes),
-            Outcome::Done { value: AnyFrame::Extension(frame), used: bytes.len() }
-        );
+        assert_eq!(read_frame(&bytes), Outcome::Done { value: Frame::Extension(frame), used: bytes.len() });
         bytes[0] += 1;
         bytes.push(0);
-        assert!(matches!(read_any_frame(&bytes), Outcome::Fault(_)));
+        assert_matches!(read_frame(&bytes), Outcome::Fault(_));
     }
-}
-
-#[test]
-fn number_of_retries_travels_beside_its_task() {
-    let sent: Vec<_> = tasks().into_iter().zip([Some(0), None, Some(u16::MAX)]).collect();
-    let mut bytes = Vec::new();
-    let mut frame = TaskFrame::begin(&mut bytes);
-    sent.iter().for_each(|(task, retried)| frame.push_with_retried(task, *retried));
-    frame.end();
-    let Outcome::Done { value: Frame::NewTask(items), .. } = read_frame(&bytes) else {
-        panic!("the frame should be valid");
-    };
-    assert_eq!(items.clone().collect::<Vec<_>>(), tasks());
-    assert_eq!(items.with_retried().collect::<Vec<_>>(), sent);
 }

@@ -1,14 +1,14 @@
 //! Functions that append frames to a buffer.
 
 use super::frame_writer::FrameWriter;
-use super::{FrameKind, Heartbeat, ITEMS_MAX, MAGIC, Registration, Session, VERSION};
+use super::{FrameKind, Heartbeat, ITEMS_MAX, MAGIC, OPENING_VERSION, Registration, Session};
 use crate::uuid::Uuid;
 use std::time::Duration;
 
 /// Appends the 8-byte preamble that each side sends before its first frame.
 pub fn write_opening(into: &mut Vec<u8>) {
     into.extend_from_slice(&MAGIC);
-    into.extend_from_slice(&VERSION.to_le_bytes());
+    into.extend_from_slice(&OPENING_VERSION.to_le_bytes());
     into.extend_from_slice(&[0; 2]);
 }
 
@@ -25,23 +25,18 @@ pub fn write_request(into: &mut Vec<u8>, more: u32) {
 }
 
 /// Appends NO_TASK.
-pub fn write_no_task(into: &mut Vec<u8>) {
+pub(crate) fn write_no_task(into: &mut Vec<u8>) {
     FrameWriter::begin(into, FrameKind::NoTask).end();
 }
 
 /// Appends an ACK that accepts a registration and confirms the protocol version.
 pub fn write_welcome(into: &mut Vec<u8>, heartbeat: Duration, session: Session, version: u16) {
     let heartbeat = u32::try_from(heartbeat.as_millis()).unwrap_or(u32::MAX);
-    let mut frame = FrameWriter::begin(into, FrameKind::Ack);
-    if version == VERSION {
-        frame.byte(0).u32(heartbeat).u64(session.0).end();
-    } else {
-        frame.byte(3).u32(heartbeat).u64(session.0).u16(version).end();
-    }
+    FrameWriter::begin(into, FrameKind::Ack).byte(3).u32(heartbeat).u64(session.0).u16(version).end();
 }
 
 /// Appends an ACK that refuses a registration, with a reason for the worker's operator.
-pub fn write_refusal(into: &mut Vec<u8>, reason: &str) {
+pub(crate) fn write_refusal(into: &mut Vec<u8>, reason: &str) {
     FrameWriter::begin(into, FrameKind::Ack).byte(1).text(reason).end();
 }
 

@@ -242,7 +242,7 @@ end
 
 local totals = counters('totals')
 
--- Changes `fetched_bytes` or `function_bytes`. Services of release 0.1.2 do not maintain these sizes, so they may be
+-- Changes `fetched_bytes` or `function_bytes`. Release 0.1.2 did not maintain these sizes, so they may be
 -- wrong after an upgrade, until nothing is left to count. They affect only what is evicted, and never refuse a request.
 local function add_size(name, amount)
   totals[name] = math.max(0, totals[name] + amount)

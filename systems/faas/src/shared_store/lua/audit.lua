@@ -1,33 +1,10 @@
--- Repairs the indexes that services of release 0.1.2 do not maintain. Such a service may share the store during an
--- upgrade, and leaves an entry behind when it ends, evicts or unpins a task. The audit cycles through each index and
--- compares a page of entries with their tasks. Its positions and its next time are stored in `totals`.
+-- Repairs the indexes of a store that release 0.1.2 has used. That release left an entry behind when it ended, evicted or
+-- unpinned a task. The audit runs once for each store: every exchange compares a page of one index with its tasks, until
+-- `totals.audited`, the number of finished indexes, covers them all.
+--
+--   audit_cursor   string: the position of ZSCAN in the index that is being audited
 
 local AUDIT_PAGE = 250
-local AUDIT_INTERVAL = SECOND
-
--- Sets the score of each entry in the next page of an index to `expected(task)` by calling `repair`. A score of 0
--- stands for an entry that must be removed. Returns whether any entry was wrong.
-local function audit(key, expected, repair)
-  local field, has_repaired = 'audit:' .. key, false
-  local page, ids = call('ZRANGE', key, totals[field], totals[field] + AUDIT_PAGE - 1, 'WITHSCORES'), {}
-  for index = 1, #page / 2 do
-    ids[index] = page[2 * index - 1]
-  end
-  for index, id in ipairs(prefetch_tasks(ids)) do
-    local task = load_task(id)
-    local score = task and expected(task) or 0
-    if score == tonumber(page[2 * index]) then
-      add(totals, field, 1)
-    else
-      repair(key, id, score)
-      has_repaired = true
-    end
-  end
-  if #ids < AUDIT_PAGE then
-    totals[field] = 0
-  end
-  return has_repaired
-end
 
 local function set_score(key, id, score)
   if score == 0 then
@@ -50,24 +27,48 @@ local function pinned_bytes(task)
 end
 
 local function large_bytes(task)
-  -- An earlier release does not return a large result to `bulky` when it unpins the result.
+  -- Release 0.1.2 did not return a large result to `bulky` when it unpinned the result.
   if task.extra.large_bytes and not task.extra.pins then
     write('ZADD', 'bulky', digits(task.ended), task.id)
   end
   return task.extra.large_bytes
 end
 
-function trim.indexes()
-  if now < totals.audit_at then
-    return
+-- `repair` sets the score of an entry to `expected(task)`. A score of 0 stands for an entry that must be removed.
+local AUDITS = {
+  { key = 'prefetched:f', expected = name_score, repair = set_score },
+  { key = 'prefetched:g', expected = group_score, repair = set_score },
+  { key = 'pinned_bytes', expected = pinned_bytes, repair = set_size },
+  { key = 'large_bytes', expected = large_bytes, repair = set_size },
+}
+
+-- Repairs the next page of an index. Returns whether that page was the last.
+local function audit_page(audit)
+  local scan = call('ZSCAN', audit.key, call('GET', 'audit_cursor') or '0', 'COUNT', AUDIT_PAGE)
+  local cursor, page, ids = scan[1], scan[2], {}
+  for index = 1, #page / 2 do
+    ids[index] = page[2 * index - 1]
   end
-  local has_repaired = audit('prefetched:f', name_score, set_score)
-  has_repaired = audit('prefetched:g', group_score, set_score) or has_repaired
-  has_repaired = audit('pinned_bytes', pinned_bytes, set_size) or has_repaired
-  has_repaired = audit('large_bytes', large_bytes, set_size) or has_repaired
-  if has_repaired then
-    remind(now)
+  for index, id in ipairs(prefetch_tasks(ids)) do
+    local task = load_task(id)
+    local score = task and audit.expected(task) or 0
+    if score ~= tonumber(page[2 * index]) then
+      audit.repair(audit.key, id, score)
+    end
+  end
+  if cursor == '0' then
+    call('DEL', 'audit_cursor')
   else
-    totals.audit_at = now + AUDIT_INTERVAL
+    call('SET', 'audit_cursor', cursor)
+  end
+  return cursor == '0'
+end
+
+function trim.indexes()
+  while totals.audited < #AUDITS do
+    if not audit_page(AUDITS[totals.audited + 1]) then
+      return remind(now)
+    end
+    add(totals, 'audited', 1)
   end
 end

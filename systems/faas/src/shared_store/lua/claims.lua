@@ -23,7 +23,7 @@ local function can_run(kind, route)
   for _, label in ipairs(kind.labels) do
     has_label = has_label or label == route.label
   end
-  return has_label and kind.level >= route.level and has_python(kind, route)
+  return has_label and has_python(kind, route)
 end
 
 local function load_routes()
@@ -141,7 +141,7 @@ local function record_kinds(kinds)
   end
 end
 
--- Returns a route with tasks whose Python version no worker has had. Tasks that need a label or a newer worker keep waiting.
+-- Returns a route with tasks whose Python version no worker has had. Tasks that need a label keep waiting.
 local function find_hopeless_route(routes)
   local seen
   for _, route in ipairs(routes) do

@@ -5,7 +5,7 @@
 --
 -- When the clock is set back, `now` continues from the last event, so delays end on time and results keep their order.
 -- A step forward looks like an outage: both leave a gap, during which no client could fetch a result and no dispatcher
--- could renew its lease. Only leases are stored by the store's own clock, because services of release 0.1.3 use it.
+-- could renew its lease. Only leases are stored by the store's own clock, as services of release 0.1.6 expect.
 
 -- Corrects `now`. Returns whether it has found a step or a gap, which must then be stored.
 local function follow_clock()

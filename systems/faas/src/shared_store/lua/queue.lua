@@ -1,9 +1,10 @@
 -- The queue of tasks that are ready or delayed, and the tasks that dispatchers hold.
 --
--- A *route* is what a task needs from a worker: a protocol version (*level*), a Python version and a label. A *lane*
--- holds the ready tasks with the same function, level and priority. Lanes of equal priority take turns, except that
--- those of applications go by the age of their first task. Claiming never scans past tasks that cannot run, because
--- they are on another route or in a blocked lane.
+-- A *route* is what a task needs from a worker: a Python version and a label. A *lane* holds the ready tasks with the
+-- same function and priority. Lanes of equal priority take turns, except that those of applications go by the age of
+-- their first task. Claiming never scans past tasks that cannot run, because they are on another route or in a blocked
+-- lane. The stored names of routes and lanes also contain a *level*, which is a protocol version that every supported
+-- worker has.
 --
 --   lane:LANE       sorted set: task IDs by sequence number
 --   route:ROUTE     sorted set: lanes by priority, and then by turn or by the sequence number of the first task
@@ -154,7 +155,7 @@ local function close_empty_lanes()
   end
 end
 
--- Removes some of the empty lanes and routes that services of release 0.1.2 leave behind.
+-- Removes some of the empty lanes and routes that release 0.1.2 has left in the store.
 local function sweep_routes()
   local routes = call('SRANDMEMBER', 'routes', STEP)
   for _, route in ipairs(routes) do

@@ -88,7 +88,7 @@ local function accept(new, doomed)
     scope = load_function(new.function_id).scope, attempts = 0, holder = '', accepted = now, sent = 0, ended = 0,
     call_bytes = new.bytes, result_bytes = 0, value_bytes = 0,
     extra = options == NO_OPTIONS and {} or {
-      priority = options.priority, level = options.level, data = options.data, retries = options.retries,
+      priority = options.priority, data = options.data, retries = options.retries,
       retry_delay = options.retry_delay, not_before = options.delay and now + options.delay,
     },
   }

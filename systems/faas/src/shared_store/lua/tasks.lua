@@ -26,7 +26,7 @@ local RECORD = '<sssssddddddd'
 --
 --   priority, retries, retry_delay, not_before   the options of the call
 --   prefetched               the holder, while the task is leased but has not started
---   level                    the abilities that the worker needs, see queue.lua
+--   level                    a part of the lane of a task that release 0.1.6 or earlier has stored, see queue.lua
 --   data, result_data        the concatenated IDs of large data
 --   retry_data               the former `data` of a failed task that has kept its call; it holds no references
 --   group, group_name        the scope and the name of the group
@@ -102,9 +102,8 @@ end
 
 local scope_counts = counters_by_name('counts:')
 
--- A *prefetched* task waits on a worker. Clients see it as queued, but it is stored as running, because services of
--- release 0.1.2 recognize a lease only by that state. Those services never clear the flag. The flag names the holder,
--- so it has no effect once they have ended the lease or given the task to another holder.
+-- A *prefetched* task waits on a worker. Clients see it as queued, but it is stored as running, with a flag. The
+-- flag names the holder, so a stale one that release 0.1.2 has left has no effect.
 local function is_prefetched(task)
   return task.state == 'running' and task.extra.prefetched == task.holder
 end

@@ -3,7 +3,7 @@
 use super::SlotPool;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report};
-use crate::pickle;
+use crate::pickle::{self, ErrorClass};
 use crate::worker::kept_reports::ResultData;
 use crate::worker::output_stream::OutputStream;
 use crate::worker::slot::{AssignedTask, KillReason, Stage};
@@ -97,7 +97,7 @@ impl SlotPool {
             Ok(data) => data,
             Err(why) => {
                 let message = &format!("the slot's data cannot be read: {why}");
-                let exception = &pickle::exception("RuntimeError", message);
+                let exception = &pickle::exception(ErrorClass::Runtime, message);
                 let end = AttemptEnd::Failed { kind: FailureKind::Result, message, exception };
                 self.report(&task, &task.report(times, end), cx);
                 return true;
@@ -116,9 +116,6 @@ impl SlotPool {
 
     /// Reads the data that a result refers to, which the slot has written to files.
     fn take_result_data(&self, launch: u64, data: &[[u8; 32]]) -> Result<ResultData, String> {
-        if !data.is_empty() && self.service.is_version_1() {
-            return Err("the service is too old to accept large results".to_owned());
-        }
         let take = |id: &[u8; 32]| {
             let bytes = self.data.take_result(&self.config.directory, launch, DataId(*id))?;
             Ok((*id, Blob::from(bytes)))

@@ -2,7 +2,7 @@
 
 use super::SlotPool;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason};
-use crate::pickle;
+use crate::pickle::{self, ErrorClass};
 use crate::worker::slot::{AssignedTask, KillReason, Slot, Stage, TaskEnd};
 use crate::worker::zygote::ZygoteEvent;
 use machine::{ChildEvent, ChildId, ConnId, Context, Input, Instant};
@@ -173,7 +173,7 @@ impl SlotPool {
     fn end_slot(&mut self, at: usize, cx: &mut impl Context) {
         let (now, slot) = (cx.now(), &mut self.slots[at]);
         let ends: Vec<_> =
-            slot.sent.iter().map_while(|task| slot.task_end(task, &self.config.slot_limits)).collect();
+            slot.sent.iter().map_while(|task| slot.task_end(task, &self.config.sandbox.limits)).collect();
         let run_us = now.nanos_since(slot.since) / 1000;
         let mut left = core::mem::take(&mut slot.sent);
         let mut printed = core::mem::take(&mut slot.printed);
@@ -186,7 +186,7 @@ impl SlotPool {
             match end {
                 TaskEnd::Failed(kind, class, message) => {
                     if kind != FailureKind::Cancelled {
-                        self.zygote.log_failure((task.id, &task.code), class, &message, cx);
+                        self.zygote.log_failure((task.id, &task.code), class, &message, &self.config, cx);
                     }
                     let exception = &pickle::exception(class, &message);
                     let end = AttemptEnd::Failed { kind, message: &message, exception };
@@ -199,7 +199,13 @@ impl SlotPool {
                             format!("task {} did not finish within --drain-timeout: {message}", task.id);
                         (self.config.log_line)(&line);
                     } else if reason == ReturnReason::SlotLost {
-                        self.zygote.log_failure((task.id, &task.code), "RuntimeError", &message, cx);
+                        self.zygote.log_failure(
+                            (task.id, &task.code),
+                            ErrorClass::Runtime,
+                            &message,
+                            &self.config,
+                            cx,
+                        );
                     }
                     let end = AttemptEnd::Returned { reason, message: &message };
                     self.report(&task, &task.report(times, end), cx);

@@ -236,8 +236,7 @@ impl SlotPool {
         if self.service.session().is_none() {
             return Err(refusal(503, "the worker is not connected to the service"));
         }
-        let too_old = || refusal(501, "the service is too old for tasks that submit tasks: upgrade it");
-        let conn = self.service.dial_relay(cx).ok_or_else(too_old)?;
+        let conn = self.service.dial_relay(cx);
         cx.write(conn, &RELAY_OPENING);
         self.relay.upstreams.insert(conn, Upstream { task, opening_left: OPENING });
         Ok(conn)

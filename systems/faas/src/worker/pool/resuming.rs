@@ -34,12 +34,6 @@ impl SlotPool {
         }
     }
 
-    /// Drops all tasks and reports of ended sessions, because the service's version does not support resuming them.
-    pub(in crate::worker) fn drop_all(&mut self) {
-        self.service.kept = Default::default();
-        self.drop_tasks(|_| true);
-    }
-
     /// Stops tasks of ended sessions. Such tasks are not reported.
     fn drop_tasks(&mut self, is_match: impl Fn(&AssignedTask) -> bool) {
         self.waiting.retain(|task| !is_match(task));

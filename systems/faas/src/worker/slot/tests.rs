@@ -1,6 +1,7 @@
 //! Tests of a slot's life cycle.
 
 use super::*;
+use std::assert_matches;
 
 fn at(millis: u64) -> Instant {
     Instant::from_nanos(millis * 1_000_000)
@@ -100,7 +101,7 @@ fn crash_fails_only_the_last_task_that_started() {
     slot.on_exit(ExitStatus::Signal(11));
     slot.end_after(2);
     let ends = [1, 2, 3].map(|id| slot.task_end(&task(id), &SlotLimits::default()));
-    assert!(matches!(ends, [Some(TaskEnd::Returned(..)), Some(TaskEnd::Failed(..)), None]), "{ends:?}");
+    assert_matches!(ends, [Some(TaskEnd::Returned(..)), Some(TaskEnd::Failed(..)), None]);
 }
 
 #[test]
