@@ -38,7 +38,8 @@ use core::time::Duration;
 use dht_data::acl::table::UserTable;
 use dht_data::acl::user::PasswordHash;
 use dht_data::commands::server_command::{ClientFilter, Pause};
-use dht_data::config::{Config, Limits};
+use crate::config::Config;
+use dht_data::config::Limits;
 use dht_data::keyspace::store::StoreId;
 use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::errors::Result;
@@ -116,8 +117,8 @@ impl Clients {
     pub(crate) fn new(shard: ShardInfo, config: &Config) -> Self {
         Self {
             shard,
-            limits: config.limits,
-            users: config.users.table().into(),
+            limits: config.settings.limits,
+            users: config.acl.users.clone().into(),
             sessions: Sessions::default(),
             writer: ReplyWriter::default(),
             counts: ClientCounts::new(shard),
@@ -133,7 +134,7 @@ impl Clients {
             is_shutting_down: false,
             has_idle_timer: false,
             wait_timer: None,
-            warn: config.warn,
+            warn: config.hooks.warn,
         }
     }
 

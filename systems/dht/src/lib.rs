@@ -14,7 +14,7 @@
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
 //! The data types, the key space and the commands are in the crate `dht-data`. This crate is the node around them. Its modules are layers,
-//! each of which uses only those before it: `timer`, `failed_logins`, `arrangement`, `node_config`, `membership`, `shard_map`, `stats`,
+//! each of which uses only those before it: `timer`, `failed_logins`, `arrangement`, `config`, `membership`, `shard_map`, `stats`,
 //! `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`, `clients` and `service`. None of these modules deals
 //! directly with sockets, threads, clocks or files.
 //!
@@ -55,7 +55,7 @@ mod failed_logins;
 mod log;
 mod membership;
 mod message;
-mod node_config;
+mod config;
 mod replicaof;
 mod replication;
 mod service;
@@ -63,53 +63,41 @@ mod shard_map;
 mod stats;
 mod timer;
 
-#[doc(hidden)]
 pub use arrangement::Spread;
 pub use dht_data::config::access_control::{AccessControl, AclFile};
-pub use dht_data::config::eviction_policy::{EvictionPolicy, PolicyChoice};
+pub use dht_data::config::eviction_policy::EvictionPolicy;
 pub use dht_data::config::keyspace_events::KeyspaceEvents;
 pub use dht_data::config::memory_amount::MemoryShare;
-#[doc(hidden)]
 pub use dht_data::config::message_window::MessageWindow;
 pub use dht_data::config::output_limits::{OutputLimit, OutputLimits};
-#[doc(hidden)]
 pub use dht_data::config::renamed_commands::RenamedCommands;
 pub use dht_data::config::replica_of::{Primary, ReplicaOf};
-pub use dht_data::config::settings::Settings;
+pub use dht_data::config::settings::{LoginSettings, ScriptLimits, Settings};
 pub use dht_data::config::tls::{TlsAddress, TlsSetup};
-pub use dht_data::config::{Announce, Config, Durability, Limits, auth, nodes};
+pub use dht_data::config::{Durability, Limits, auth, nodes};
+pub use dht_data::config::network::{Announce, Network};
 pub use dht_data::protocol::framed_text;
-#[doc(hidden)]
 pub use execution::ownership::MoveStage;
-#[doc(hidden)]
 pub use log::import;
 pub use log::legacy::record::{LogEntry, LogReader};
 pub use log::{LOG_VERSION, export};
-#[doc(hidden)]
 pub use membership::view::{Standing, View};
 pub use message::Message;
-pub use node_config::FullConfig;
-#[doc(hidden)]
-pub use node_config::Host;
-#[doc(hidden)]
-pub use node_config::container_memory::{SMALL_MEMORY_MAX, cores_that_fit};
-#[doc(hidden)]
-pub use node_config::exit_cause::{ExitCause, ExitReport};
-pub use node_config::replication::Replication;
-#[doc(hidden)]
+pub use config::{Config, Hooks, Host, Testing};
+pub use config::container_memory::{SMALL_MEMORY_MAX, cores_that_fit};
+pub use config::exit_cause::{ExitCause, ExitReport};
+pub use config::replication::Replication;
 pub use replication::exit::TO_JOIN_AGAIN;
-pub use service::{Dht, DhtWithSettings};
+pub use service::Dht;
 
-#[doc(hidden)]
 pub mod dumps {
     pub use crate::log::marks::MarkReader;
-    pub use crate::node_config::dumps::{
+    pub use crate::config::dumps::{
         DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals,
     };
     pub use dht_data::rdb::write::file::DUMP_FIELD;
 }
 
-#[doc(hidden)]
 pub mod rdb {
     pub use dht_data::rdb::crc64;
 }

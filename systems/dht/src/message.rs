@@ -16,7 +16,6 @@ use rkyv::rancor::{Failure, Strategy};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// A message from one core to another.
-#[doc(hidden)]
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub enum Message {
     Query {

@@ -13,7 +13,7 @@ mod decoder;
 mod link;
 
 use crate::message::DhtContext;
-use crate::node_config::exit_cause::{ExitCause, ExitReport};
+use crate::config::exit_cause::{ExitCause, ExitReport};
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
 use batch::{Batch, Outcome, Work};

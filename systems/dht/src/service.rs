@@ -1,7 +1,7 @@
 //! The service of one core. This file receives the events and routes them.
 //!
-//! [`DhtCore`] owns the subsystems, reads and dispatches requests, and puts the steps in order that involve several subsystems. No
-//! subsystem knows `DhtCore`. Each keeps its state private, takes the [`Clients`], the [`Engine`] and the [`Node`] as arguments where it
+//! [`Dht`] owns the subsystems, reads and dispatches requests, and puts the steps in order that involve several subsystems. No
+//! subsystem knows `Dht`. Each keeps its state private, takes the [`Clients`], the [`Engine`] and the [`Node`] as arguments where it
 //! needs them, and returns an outcome if its caller has more to do. A module whose only state is in the session has plain functions.
 
 mod acknowledgements;
@@ -54,15 +54,14 @@ use crate::execution::engine::Engine;
 use crate::execution::outbox::Shipments;
 use crate::log::{SEQUENCER, parallel_recovery};
 use crate::message::{ArchivedFromSequencer, ArchivedMessage, DhtContext, LogState, Message, unarchive};
-use crate::node_config::FullConfig;
+use crate::config::Config;
 use crate::stats::metrics;
 use crate::stats::metrics_server::MetricsServer;
 use crate::timer::Timer;
 use acl_commands::ACL_FILE_WORK;
 use blocking::Polls;
 use broadcasts::Broadcasts;
-use core::marker::PhantomData;
-use dht_data::config::{Config, Durability};
+use dht_data::config::Durability;
 use dht_data::keyspace::export::ExportId;
 use dumps::{DUMP_WORK, Dumps};
 use exports::Exports;
@@ -91,22 +90,8 @@ use tracking::{TrackerState, Trackers};
 use transfers::Transfers;
 
 /// One core's share of the hash table and of its clients.
-pub type Dht = DhtService<Config>;
-
-/// The service [`Dht`] with a configuration of type `C`.
-#[doc(hidden)]
 #[derive(Debug)]
-pub struct DhtService<C> {
-    core: DhtCore,
-    config_type: PhantomData<fn(C)>,
-}
-
-/// A [`Dht`] whose configuration also has [`Settings`](crate::Settings). A plain `Dht` starts with the default settings.
-pub type DhtWithSettings = DhtService<FullConfig>;
-
-/// The state of a [`Dht`]. It has no type parameter, so that its methods are compiled only once for all types of configuration.
-#[derive(Debug)]
-struct DhtCore {
+pub struct Dht {
     node: Node,
     clients: Clients,
     engine: Engine,
@@ -133,48 +118,47 @@ struct DhtCore {
     shutdown: Shutdown,
     spreading: Spreading,
     transfers: Transfers,
-    checks_invariants: bool,
 }
 
-impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
-    type Config = C;
+impl Service for Dht {
+    type Config = Config;
     type Message = Message;
 
     /// The order of the log and the order of a pipeline's writes both depend on causal delivery.
     const CAUSAL_DELIVERY: bool = true;
     const COALESCE_WAKEUPS: bool = true;
 
-    fn start(config: &C, cx: &mut impl Context<Message = Message>) -> Self {
-        Self { core: DhtCore::new(config.clone().into(), cx.shard(), cx.seed()), config_type: PhantomData }
+    fn start(config: &Config, cx: &mut impl Context<Message = Message>) -> Self {
+        Self::new(config.clone(), cx.shard(), cx.seed())
     }
 
     fn appends_records(&self) -> bool {
-        self.core.node.shard.core == SEQUENCER
+        self.node.shard.core == SEQUENCER
     }
 
     fn acknowledges_early(&self) -> bool {
-        self.core.node.config.has_data && self.core.node.config.durability != Durability::Sync
+        self.node.config.has_data && self.node.config.durability != Durability::Sync
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
-        self.core.engine.recover(stored);
+        self.engine.recover(stored);
     }
 
-    fn log_reader(config: &C, cores: u16) -> Option<Box<dyn LogReader>> {
-        let tail_bytes = config.clone().into().replication.map_or(0, |replication| replication.tail_bytes);
+    fn log_reader(config: &Config, cores: u16) -> Option<Box<dyn LogReader>> {
+        let tail_bytes = config.replication.as_ref().map_or(0, |replication| replication.tail_bytes);
         Some(Box::new(parallel_recovery::Reader::new(cores, tail_bytes)))
     }
 
     fn on_recovery_task(&mut self, task: Parcel) -> Option<Parcel> {
-        self.core.engine.on_recovery_task(task.open().expect("the reader of the log sends only tasks"))
+        self.engine.on_recovery_task(task.open().expect("the reader of the log sends only tasks"))
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, DhtCore::on_ready);
+        self.on_event(cx, Self::begin_serving);
     }
 
     fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| match event {
+        self.on_event(cx, |core, cx| match event {
             Listening::Bound(Address::Unix(path)) => core.node.unix_socket = path,
             Listening::Bound(Address::Ip(_) | Address::Name(..)) => {}
             Listening::Failed(why) => cx.fail(&why),
@@ -182,7 +166,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| match opened {
+        self.on_event(cx, |core, cx| match opened {
             Opened::Accepted { listener, from, .. } => core.on_accepted(conn, listener, from, cx),
             // This core dialled the connection, and queued the first bytes to send at that time, so nothing remains to be done.
             Opened::Dialled => {}
@@ -191,35 +175,35 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| {
+        self.on_event(cx, |core, cx| {
             core.transfers.on_transfer(conn, state, &mut core.clients, &core.engine.role, &core.node, cx)
         });
     }
 
     #[inline]
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| core.on_bytes(conn, input, cx));
+        self.on_event(cx, |core, cx| core.handle_bytes(conn, input, cx));
     }
 
     #[inline]
     fn prefetch(&self, coming: &[&[u8]]) {
-        prefetch_single_requests(coming, &self.core.engine);
+        prefetch_single_requests(coming, &self.engine);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| core.on_writable(conn, cx));
+        self.on_event(cx, |core, cx| core.handle_writable(conn, cx));
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| core.on_read_closed(conn, cx));
+        self.on_event(cx, |core, cx| core.handle_read_closed(conn, cx));
     }
 
     fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| core.clients.on_reset(conn, cx));
+        self.on_event(cx, |core, cx| core.clients.on_reset(conn, cx));
     }
 
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| core.on_close(conn, reason, cx));
+        self.on_event(cx, |core, cx| core.handle_close(conn, reason, cx));
     }
 
     fn on_message(
@@ -231,13 +215,13 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
         let Peer::Core(from) = from else { unreachable!("static nodes use framed text") };
         // `answer_core` decides whether a query counts as activity.
         if !matches!(message, ArchivedMessage::Query { .. }) {
-            self.core.activity.begin_event(cx);
+            self.activity.begin_event(cx);
         }
-        self.core.run_event(cx, |core, cx| core.on_message(from, message, cx));
+        self.run_event(cx, |core, cx| core.route_message(from, message, cx));
     }
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Message>) {
-        self.core.run_event(cx, |core, cx| {
+        self.run_event(cx, |core, cx| {
             let mut shipments = parcel.open::<Shipments>().expect("cores send only shipments");
             while !shipments.is_empty() {
                 let prefetched = core.engine.prefetch_loans(&shipments);
@@ -253,7 +237,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| match ticket {
+        self.on_event(cx, |core, cx| match ticket {
             ACL_FILE_WORK => acl_commands::on_file_work_done(result, &mut core.clients, &mut core.engine, cx),
             DUMP_WORK => core.dump_writer().expect("a dump ends after its work").on_work_done(result),
             _ => core.engine.on_work_done(ticket, result, cx),
@@ -261,11 +245,11 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
-        self.core.end_turn(cx);
+        self.end_turn(cx);
     }
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| {
+        self.on_event(cx, |core, cx| {
             if !core.metrics_server.on_metrics(ticket, cores, cx) {
                 let runtime = core.queries.idle.complete_runtime(cores);
                 for id in core.queries.next_collection(cx) {
@@ -276,51 +260,48 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_event_timed(&mut self, timing: EventTiming, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        core.engine.data.stores.measure();
-        let client = |conn| core.clients.address_and_name(conn);
-        core.engine.stats.event_timed(timing, cx.clocks(), cx.sent_bytes(), client);
+        self.engine.data.stores.measure();
+        let client = |conn| self.clients.address_and_name(conn);
+        self.engine.stats.event_timed(timing, cx.clocks(), cx.sent_bytes(), client);
     }
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| match Timer::of(timer) {
-            Some(timer) => core.on_timer(timer, cx),
+        self.on_event(cx, |core, cx| match Timer::of(timer) {
+            Some(timer) => core.route_timer(timer, cx),
             None => assert!(core.metrics_server.on_timer(timer, cx), "no other timer is set"),
         });
     }
 
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = Message>) {
-        self.core.dump_writer().into_iter().for_each(|writer| writer.on_storage(event));
-        self.core.on_event(cx, |core, cx| core.engine.on_storage(event, cx));
+        self.dump_writer().into_iter().for_each(|writer| writer.on_storage(event));
+        self.on_event(cx, |core, cx| core.engine.on_storage(event, cx));
     }
 
-    fn on_reload(&mut self, config: &C, cx: &mut impl Context<Message = Message>) {
-        let config: FullConfig = config.clone().into();
-        self.core.on_event(cx, |core, cx| {
-            core.node_settings.reload(config);
+    fn on_reload(&mut self, config: &Config, cx: &mut impl Context<Message = Message>) {
+        self.on_event(cx, |core, cx| {
+            core.node_settings.reload(config.settings.clone());
             core.node_settings.apply(&mut core.clients, &mut core.engine, &mut core.node, cx);
         });
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| core.begin_shutdown(by, cx));
+        self.on_event(cx, |core, cx| core.begin_shutdown(by, cx));
     }
 
     fn metrics(&self, into: &mut Metrics) {
-        let core = &self.core;
-        metrics::write(&core.engine.stats.since_start(core.core_stats()), into);
-        core.engine.borrower.write_metrics(into);
-        core.engine.role.replica().into_iter().for_each(|replica| replica.write_metrics(into));
-        core.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
-        if let Some(topology) = core.engine.role.topology().filter(|_| core.engine.role.replica().is_some()) {
+        metrics::write(&self.engine.stats.since_start(self.core_stats()), into);
+        self.engine.borrower.write_metrics(into);
+        self.engine.role.replica().into_iter().for_each(|replica| replica.write_metrics(into));
+        self.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
+        if let Some(topology) = self.engine.role.topology().filter(|_| self.engine.role.replica().is_some()) {
             crate::stats::shards::write_metrics(topology, into);
-            core.broadcaster.write_metrics(topology, into);
+            self.broadcaster.write_metrics(topology, into);
         }
-        core.metrics_server.metrics(into);
+        self.metrics_server.metrics(into);
     }
 }
 
-impl DhtCore {
+impl Dht {
     #[inline]
     fn gateway(&mut self) -> Gateway<'_> {
         let Self { routing: state, clients, engine, node, .. } = self;
@@ -353,7 +334,7 @@ impl DhtCore {
         self.dump_scheduler.as_mut()?.writer()
     }
 
-    fn on_timer(&mut self, timer: Timer, cx: &mut impl DhtContext) {
+    fn route_timer(&mut self, timer: Timer, cx: &mut impl DhtContext) {
         let Self { clients, engine, .. } = self;
         match timer {
             Timer::Maintenance
@@ -397,7 +378,7 @@ impl DhtCore {
         }
     }
 
-    fn on_message(&mut self, from: CoreId, message: &Archived<Message>, cx: &mut impl DhtContext) {
+    fn route_message(&mut self, from: CoreId, message: &Archived<Message>, cx: &mut impl DhtContext) {
         match message {
             ArchivedMessage::Query { id, query } => {
                 self.answer_core(from, id.to_native(), &unarchive(query), cx)
@@ -442,7 +423,7 @@ impl DhtCore {
             ArchivedFromSequencer::State(state) => {
                 self.queries.idle.may_be_outdated = true;
                 let state = unarchive(state);
-                if node.replication.is_some() && matches!(state, LogState::Refusing(_)) {
+                if node.config.replication.is_some() && matches!(state, LogState::Refusing(_)) {
                     // It is unknown whether the writes of these clients will be committed.
                     clients.close_matching(Session::awaits_replies, cx);
                 }

@@ -54,7 +54,7 @@ const TABLE: &[Layers] = &[
             "timer",
             "failed_logins",
             "arrangement",
-            "node_config",
+            "config",
             "membership",
             "shard_map",
             "stats",

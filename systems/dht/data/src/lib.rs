@@ -1,6 +1,6 @@
 //! The data types, the key space and the commands of `dht`. The crate `dht` adds connections, cores, the log and replication.
 //!
-//! This crate is internal. Only the items that `dht` re-exports are part of a released API, so their internal members are `#[doc(hidden)]`.
+//! Only `dht` depends on this crate. An item is public only if `dht`, its program or its tests need it.
 //!
 //! The modules are layers, each of which uses only those before it: [`protocol`], [`acl`], [`config`], [`sharding`], [`values`],
 //! [`keyspace`], [`rdb`] and [`commands`].

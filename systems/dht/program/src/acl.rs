@@ -7,7 +7,7 @@ use cli::process::logs::{self, Level};
 use cli::security::auth;
 use cli::security::login_options::page_tokens;
 use dht::auth::Users;
-use dht::{AccessControl, AclFile, Settings};
+use dht::{AccessControl, AclFile, LoginSettings};
 use reactor::ExitError;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -30,12 +30,12 @@ pub(super) struct AclOptions {
           action = clap::ArgAction::Set, value_parser = one_of(CHANNEL_DEFAULTS))]
     acl_pubsub_default: bool,
     /// Number of entries that the ACL LOG keeps, at most 4096
-    #[arg(long, env = "RINGWISE_ACLLOG_MAX_LEN", default_value_t = Settings::default().acl_log_max, value_name = "COUNT",
-          value_parser = value_parser!(u32).range(..=i64::from(Settings::ACL_LOG_MAX)))]
+    #[arg(long, env = "RINGWISE_ACLLOG_MAX_LEN", default_value_t = LoginSettings::default().log_max, value_name = "COUNT",
+          value_parser = value_parser!(u32).range(..=i64::from(LoginSettings::LOG_MAX)))]
     acllog_max_len: u32,
     /// Maximum distinct wrong passwords per minute for each combination of user and address. At the limit, that address cannot log in
     /// as that user for the rest of the minute. The limit also applies to wrong tokens on the status page; 0 for no limit
-    #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = Settings::default().failed_logins_max, value_name = "COUNT")]
+    #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = LoginSettings::default().failures_max, value_name = "COUNT")]
     max_failed_logins: u32,
     /// File of read-only tokens, one per line. The status page and the metrics then require one of these tokens, or one
     /// from --auth-file. Health checks stay open
@@ -60,12 +60,12 @@ impl AclOptions {
         page_tokens(&auth::tokens(limits.auth_file.as_deref())?, Some(file), self.max_failed_logins)
     }
 
-    /// Returns `settings` with the values of these options.
-    pub(super) fn settings(&self, mut settings: Settings) -> Settings {
-        settings.grants_all_channels = self.acl_pubsub_default;
-        settings.acl_log_max = self.acllog_max_len;
-        settings.failed_logins_max = self.max_failed_logins;
-        settings
+    pub(super) fn login_settings(&self) -> LoginSettings {
+        LoginSettings {
+            grants_all_channels: self.acl_pubsub_default,
+            log_max: self.acllog_max_len,
+            failures_max: self.max_failed_logins,
+        }
     }
 
     /// Adds the users of these options to `users`, which come from `--auth-file` or `requirepass`.
@@ -76,7 +76,6 @@ impl AclOptions {
         &self,
         limits: &LimitOptions,
         users: &Users,
-        settings: &Settings,
     ) -> Result<AccessControl, ExitError> {
         let misuse = |why: &str| Err(ExitError::misuse(why.to_owned()));
         let mut acl = AccessControl::new(users);
@@ -87,7 +86,7 @@ impl AclOptions {
                     "an ACL file cannot be combined with --auth-file or `user` lines: move all users into it",
                 );
             }
-            let defined = read(path).and_then(|text| acl.define_all(&text, settings));
+            let defined = read(path).and_then(|text| acl.define_all(&text, self.login_settings()));
             defined.map_err(|why| ExitError::misuse(format!("--aclfile {}: {why}", path.display())))?;
             if acl.is_open() && users.is_open() {
                 logs::say(
@@ -97,7 +96,7 @@ impl AclOptions {
             }
             acl.file = Some(AclFile::new(path.clone(), read, write));
         } else if limits.auth_file.is_none() {
-            self.define_user_lines(&mut acl, settings).map_err(ExitError::misuse)?;
+            self.define_user_lines(&mut acl).map_err(ExitError::misuse)?;
         } else if limits.requirepass.is_some() || self.acl_users.is_some() {
             logs::say(Level::Warn, "--auth-file replaces the configuration's requirepass and user lines");
         }
@@ -119,7 +118,7 @@ impl AclOptions {
         Ok(acl)
     }
 
-    fn define_user_lines(&self, acl: &mut AccessControl, settings: &Settings) -> Result<(), String> {
+    fn define_user_lines(&self, acl: &mut AccessControl) -> Result<(), String> {
         let Some(json) = &self.acl_users else { return Ok(()) };
         let mut lines: Vec<Vec<String>> = serde_json::from_str(json).map_err(|_| "--acl-users is invalid")?;
         for (name, rules) in lines.iter_mut().filter_map(|line| line.split_first_mut()) {
@@ -129,7 +128,7 @@ impl AclOptions {
                 .iter_mut()
                 .filter(|rule| rule.starts_with('#'))
                 .for_each(|hash| hash.make_ascii_lowercase());
-            acl.define(name, &rules.iter().map(String::as_str).collect::<Vec<_>>(), settings)?;
+            acl.define(name, &rules.iter().map(String::as_str).collect::<Vec<_>>(), self.login_settings())?;
         }
         Ok(())
     }

@@ -2,11 +2,8 @@
 //!
 //! The module `loading` answers clients while the data loads. `exchange` has `dht import` and `dht export`, for the data files of Redis.
 //! `volume` loads those files at start-up, and keeps them current.
-//!
-//! This library is internal. Only the items that `serve` re-exports are released.
 
 #![forbid(unsafe_code)]
-#![doc(hidden)]
 
 mod acl;
 pub mod check;
@@ -42,9 +39,9 @@ use cli::network::server_options::ServerOptions;
 use cli::options;
 use cli::process::logs::{self, Level};
 use cli::security::auth;
-use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};
+use dht::{Announce, Config, Dht, Durability, Hooks, Limits, Network, Settings, Spread};
 use exchange::import::redis_files::yes_or_no;
-use limits::{LimitOptions, Refinements};
+use limits::LimitOptions;
 use listeners::PortOptions;
 use loading::Loading;
 use picked_ports::PickedPorts;
@@ -111,9 +108,6 @@ struct Serve {
     cluster: static_nodes::Options,
     #[command(flatten)]
     replication: ReplicationOptions,
-    // This field must precede `limits`, whose parser removes the values that both read.
-    #[command(flatten)]
-    refinements: Refinements,
     #[command(flatten)]
     limits: LimitOptions,
     #[command(flatten)]
@@ -199,7 +193,7 @@ impl Serve {
                 Some(weaker) => {
                     return Err(ExitError::misuse(format!(
                         "{WHY}: leave out --durability {}",
-                        if self.refinements.writes_before_reply { "write" } else { weaker.name() }
+                        weaker.name()
                     )));
                 }
             }
@@ -209,7 +203,7 @@ impl Serve {
             (Some(args), Some(_)) | (Some(args @ Durability::Memory), None) => Ok(args),
             (None, Some(_)) => Ok(Durability::Batch),
             (None, None) => Ok(Durability::Memory),
-            (Some(Durability::Batch | Durability::Sync), None) => Err(ExitError::misuse(
+            (Some(Durability::Batch | Durability::Write | Durability::Sync), None) => Err(ExitError::misuse(
                 "--durability write, batch and sync need a data directory: set one with --data DIR"
                     .to_owned(),
             )),
@@ -249,17 +243,17 @@ pub fn main() -> ! {
 fn serve(args: &Serve) -> Result<(), ExitError> {
     logs::want(args.common.log_level, args.common.log_format);
     let users = args.limits.users()?;
-    let mut settings = args.acl.settings(args.redis.settings(&args.common));
-    settings.replica_of = args.replica_of.settings()?;
-    settings.weighs_accesses = args.refinements.policy.weighs_accesses;
-    settings.writes_before_reply = args.refinements.writes_before_reply;
-    let acl = args.acl.access_control(&args.limits, &users, &settings)?;
+    let mut settings = Settings {
+        logins: args.acl.login_settings(),
+        replica_of: args.replica_of.settings()?,
+        ..args.redis.settings(args.limits.limits(), &args.common)
+    };
+    let acl = args.acl.access_control(&args.limits, &users)?;
     let mut common = args.common.clone();
     if args.ports.as_redis_server && args.ports.has_tcp() && acl.is_open() {
         redis_server::protect(&mut common);
     }
     let common = &common;
-    settings.other_addresses = common.addresses().others().to_vec();
     let (mut ports, guard) = (common.ports(), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
         ports.check("--listen", common.listen, guard)?;
@@ -313,45 +307,53 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     listeners.add_unix_socket(&args.redis, &addresses)?;
     let tls = args.tls.setup(&args.ports.tls, &listeners, this.as_ref(), args.cluster.tls_addresses()?)?;
     args.warn_of_data_loss();
-    let pending_max = if args.strict_pipelines { 1 } else { Limits::default().pending_max };
+    settings.limits.cluster_enabled = cluster_enabled;
+    if args.strict_pipelines {
+        settings.limits.pending_max = 1;
+    }
     let pid = std::process::id();
     let ready = format!("READY dht {listeners} pid={pid}");
-    let config = Config {
-        resp: Some(listeners.resp),
-        frame: listeners.frame,
-        metrics: listeners.metrics,
-        host_names: common.host_names(),
-        core_ports: listeners.cores,
-        nodes,
-        announce,
-        announce_ip: args.limits.cluster_announce_ip,
-        users,
-        limits: Limits { cluster_enabled, pending_max, ..args.redis.limits(args.limits.limits()) },
-        durability,
-        has_data: common.data.is_some(),
-        pid,
-        terminate: Some(reactor::terminate),
-        warn: Some(|sentence| logs::say(Level::Warn, sentence)),
-    };
     // The Sentinel port is left out, so it refuses connections while the data load. Its clients then try the next node at once.
     let resp_addresses =
-        [&[listeners.resp], &config.core_ports[..], listeners.cluster_clients.as_slice()].concat();
-    let mut config = FullConfig::new(config, settings);
-    config.acl = Some(acl);
-    config.renamed_commands = args.redis.renamed_commands()?;
-    config.spread = args.spread;
-    config.host = host::describe();
-    config.page_tokens = args.acl.page_tokens(&args.limits)?;
-    config.replication =
-        key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
-    if let Some(replication) = &mut config.replication {
-        replication.cluster_client_port = listeners.cluster_clients;
-        replication.sentinel_port = listeners.sentinel;
-    }
+        [&[listeners.resp], &listeners.cores[..], listeners.cluster_clients.as_slice()].concat();
     let prompt_tls =
         if args.cluster.prompt { args.tls.prompt_credentials(&args.ports.tls, &tls)? } else { None };
     let prompt_tls = prompt_tls.map(|credentials| client::Tls { credentials, nodes: tls.nodes.clone() });
-    config.tls = tls;
+    let mut replication =
+        key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
+    if let Some(replication) = &mut replication {
+        replication.cluster_client_port = listeners.cluster_clients;
+        replication.sentinel_port = listeners.sentinel;
+    }
+    let config = Config {
+        network: Network {
+            resp: Some(listeners.resp),
+            other_addresses: common.addresses().others().to_vec(),
+            frame: listeners.frame,
+            core_ports: listeners.cores,
+            metrics: listeners.metrics,
+            host_names: common.host_names(),
+            announce,
+            announce_ip: args.limits.cluster_announce_ip,
+            tls,
+        },
+        settings,
+        spread: args.spread,
+        acl,
+        page_tokens: args.acl.page_tokens(&args.limits)?,
+        renamed_commands: args.redis.renamed_commands()?,
+        durability,
+        has_data: common.data.is_some(),
+        nodes,
+        replication,
+        host: host::describe().into(),
+        hooks: Hooks {
+            terminate: Some(reactor::terminate),
+            warn: Some(|sentence| logs::say(Level::Warn, sentence)),
+            ..Hooks::default()
+        },
+        ..Config::default()
+    };
     let loading = Loading::new(&config);
     let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
@@ -385,10 +387,10 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             client::start_prompt(frame, this, credentials, prompt_tls);
         }
     });
-    let exit_report = plan.config.exit_report.clone();
+    let exit_report = plan.config.hooks.exit_report.clone();
     plan.recovery_advice = data_directory::advise;
     plan.stand_in = Some(reactor::StandInConfig::new(resp_addresses, loading));
-    let outcome = reactor::run::<DhtWithSettings>(plan);
+    let outcome = reactor::run::<Dht>(plan);
     let cause = exit_report.cause();
     volume.close(outcome.map(drop), cause).map_err(|error| replication::exit_error(error, cause))?;
     logs::say(Level::Info, "drained");

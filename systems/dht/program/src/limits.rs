@@ -1,9 +1,9 @@
 //! The options of `dht serve` for limits, durability and authentication.
 
-use clap::{ArgMatches, Args, Command, FromArgMatches};
+use clap::Args;
 use cli::options::values::{bytes, one_of};
 use dht::auth::Users;
-use dht::{Announce, Durability, EvictionPolicy, Limits, MemoryShare, OutputLimits, PolicyChoice};
+use dht::{Announce, Durability, EvictionPolicy, Limits, MemoryShare, OutputLimits};
 use reactor::ExitError;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -55,7 +55,7 @@ pub struct LimitOptions {
     pub timeout: Duration,
     /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most once a
     /// minute, unless they occurred because the CPU was running another process
-    #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = cli::options::values::span)]
+    #[arg(long, env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = cli::options::values::span)]
     pub stall_threshold: Duration,
     /// When writes are saved to disk, which determines how many a crash or a power failure can lose; all but memory require --data
     /// [default: sync with --key-file, batch with --data, otherwise memory]
@@ -99,7 +99,7 @@ const DURABILITIES: &[(&str, &str, Durability)] = &[
     (
         "write",
         "A killed process loses nothing; a power failure can lose the last 250 ms, plus any being synced",
-        Durability::Batch,
+        Durability::Write,
     ),
     ("sync", "Every write is on disk before it is acknowledged", Durability::Sync),
 ];
@@ -181,37 +181,6 @@ impl LimitOptions {
     }
 }
 
-/// The parts of `--max-memory-policy` and `--durability` that the released fields of [`LimitOptions`] cannot hold.
-#[derive(Clone, Debug)]
-pub(super) struct Refinements {
-    pub(super) policy: PolicyChoice,
-    pub(super) writes_before_reply: bool,
-}
-
-impl FromArgMatches for Refinements {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let value = |option| matches.get_raw(option).and_then(|mut values| values.next_back()?.to_str());
-        Ok(Self {
-            policy: value("max_memory_policy").and_then(PolicyChoice::named).unwrap_or_default(),
-            writes_before_reply: value("durability").is_some_and(|name| name.eq_ignore_ascii_case("write")),
-        })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|updated| *self = updated)
-    }
-}
-
-impl Args for Refinements {
-    fn augment_args(command: Command) -> Command {
-        command
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        command
-    }
-}
-
 fn share(text: &str) -> Result<MemoryShare, String> {
     MemoryShare::parse(&in_bytes(text))
         .ok_or_else(|| format!("{text:?} is neither a size such as 100mb nor a percentage such as 5%"))
@@ -241,8 +210,8 @@ fn segment(text: &str) -> Result<u64, String> {
 }
 
 fn policy(text: &str) -> Result<EvictionPolicy, String> {
-    let names = || PolicyChoice::all().map(PolicyChoice::name).collect::<Vec<_>>().join(", ");
-    PolicyChoice::named(text).map(|choice| choice.base).ok_or_else(|| format!("expected one of {}", names()))
+    let names = || EvictionPolicy::ALL.map(EvictionPolicy::name).join(", ");
+    EvictionPolicy::named(text).ok_or_else(|| format!("expected one of {}", names()))
 }
 
 fn between(text: &str, max: u64) -> Result<usize, String> {
@@ -291,6 +260,18 @@ mod tests {
             ..Limits::default()
         };
         assert_eq!(parse_limits(args).expect("the options are valid").limits(), expected);
+    }
+
+    #[test]
+    fn every_policy_and_durability_is_parsed_from_its_name() {
+        for policy in EvictionPolicy::ALL {
+            let options = parse_limits(&format!("--max-memory-policy {}", policy.name()));
+            assert_eq!(options.expect("the options are valid").limits().policy, policy);
+        }
+        for durability in [Durability::Memory, Durability::Batch, Durability::Write, Durability::Sync] {
+            let options = parse_limits(&format!("--durability {}", durability.name()));
+            assert_eq!(options.expect("the options are valid").durability, Some(durability));
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! reconnects.
 
 use cli::process::logs::{self, Level};
-use dht::{AccessControl, FullConfig, RenamedCommands};
+use dht::{AccessControl, Config, RenamedCommands};
 use reactor::StandIn;
 use std::time::Duration;
 use wire::Outcome;
@@ -50,13 +50,12 @@ pub(super) struct Session {
 }
 
 impl Loading {
-    pub(super) fn new(full: &FullConfig) -> Self {
-        let config = &full.base;
+    pub(super) fn new(config: &Config) -> Self {
         Self {
-            is_replica: full.replication.is_some(),
-            users: full.acl.clone().unwrap_or_else(|| AccessControl::new(&config.users)),
-            databases: if config.nodes.is_empty() { config.limits.databases.into() } else { 1 },
-            renamed: full.renamed_commands.clone(),
+            is_replica: config.replication.is_some(),
+            users: config.acl.clone(),
+            databases: if config.nodes.is_empty() { config.settings.limits.databases.into() } else { 1 },
+            renamed: config.renamed_commands.clone(),
             loaded_bytes: 0,
             log_at: Duration::ZERO,
         }
@@ -244,7 +243,7 @@ mod tests {
     #[test]
     fn only_a_replicated_node_disconnects_sentinel_clients() {
         for (is_replica, expected) in [(true, String::new()), (false, format!("-{LOADING}\r\n"))] {
-            let loading = Loading { is_replica, ..Loading::new(&FullConfig::default()) };
+            let loading = Loading { is_replica, ..Loading::new(&Config::default()) };
             let mut input = b"SENTINEL get-master-addr-by-name mymaster\r\n".to_vec();
             let mut output = Vec::new();
             let stays_open = loading.on_bytes(&mut Session::default(), &mut input, &mut output);

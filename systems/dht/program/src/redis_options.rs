@@ -5,7 +5,7 @@ use clap::{Args, value_parser};
 use cli::options::Common;
 use cli::options::values::bytes;
 use cli::process::logs::Level;
-use dht::{KeyspaceEvents, Limits, MessageWindow, RenamedCommands, Settings};
+use dht::{KeyspaceEvents, Limits, MessageWindow, RenamedCommands, ScriptLimits, Settings};
 use reactor::ExitError;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub(super) struct RedisOptions {
     busy_reply_threshold: u64,
     /// A script that has run for this long is ended with an error, and its changes are rolled back
     #[arg(long, env = "RINGWISE_SCRIPT_TIME_LIMIT", default_value_t = 300_000, value_name = "MILLISECONDS",
-          value_parser = value_parser!(u64).range(1..=Settings::SCRIPT_TIME_MS_MAX))]
+          value_parser = value_parser!(u64).range(1..=ScriptLimits::TIME_MS_MAX))]
     script_time_limit: u64,
     /// Memory limit for each Lua interpreter, at least 1mb. Every core has one for scripts and one for functions
     #[arg(long, env = "RINGWISE_SCRIPT_MEMORY_LIMIT", default_value = "1gb", value_name = "BYTES", value_parser = script_memory)]
@@ -96,28 +96,27 @@ impl RedisOptions {
         FileSettings { redis: self.redis_files.as_deref(), toml: self.toml_redis_files.as_deref() }
     }
 
-    /// Returns `limits` with the values of these options.
-    pub(super) fn limits(&self, limits: Limits) -> Limits {
-        Limits {
-            databases: self.databases,
-            slow_us: self.slowlog_log_slower_than,
-            slow_max: self.slowlog_max_len,
-            latency_ms: self.latency_monitor_threshold,
-            ..limits
-        }
-    }
-
-    /// Returns the settings that are not part of [`Limits`].
-    pub(super) fn settings(&self, common: &Common) -> Settings {
-        let mut settings = Settings::default();
-        settings.script_busy_after = Duration::from_millis(self.busy_reply_threshold);
-        settings.script_time_max = Duration::from_millis(self.script_time_limit);
-        settings.script_memory_max = self.script_memory_limit;
-        settings.keyspace_events = self.notify_keyspace_events.unwrap_or_default();
-        settings.tracked_keys_max = self.tracking_table_max_keys;
-        settings.message_window =
-            MessageWindow { duration_s: self.stream_idmp_duration, size_max: self.stream_idmp_maxsize };
-        settings.compresses_dumps = self.files().flag("rdbcompression") != Some(false);
+    /// Returns the settings of these options. `limits` has the limits that other options set.
+    pub(super) fn settings(&self, limits: Limits, common: &Common) -> Settings {
+        let mut settings = Settings {
+            limits: Limits {
+                databases: self.databases,
+                slow_us: self.slowlog_log_slower_than,
+                slow_max: self.slowlog_max_len,
+                latency_ms: self.latency_monitor_threshold,
+                ..limits
+            },
+            scripts: ScriptLimits {
+                busy_after: Duration::from_millis(self.busy_reply_threshold),
+                time_max: Duration::from_millis(self.script_time_limit),
+                memory_max: self.script_memory_limit,
+            },
+            keyspace_events: self.notify_keyspace_events.unwrap_or_default(),
+            tracked_keys_max: self.tracking_table_max_keys,
+            message_window: MessageWindow { duration_s: self.stream_idmp_duration, size_max: self.stream_idmp_maxsize },
+            compresses_dumps: self.files().flag("rdbcompression") != Some(false),
+            ..Settings::default()
+        };
         let harmless: Option<Vec<[String; 2]>> =
             self.harmless_settings.as_deref().and_then(|json| serde_json::from_str(json).ok());
         harmless.iter().flatten().for_each(|[name, value]| settings.harmless.configure(name, value));
@@ -135,7 +134,7 @@ impl RedisOptions {
 
 fn script_memory(text: &str) -> Result<usize, String> {
     let size = isize::try_from(bytes(text)?).map_err(|_| "it is too large")? as usize;
-    if size < Settings::SCRIPT_MEMORY_MIN { Err("it must be at least 1mb".to_owned()) } else { Ok(size) }
+    if size < ScriptLimits::MEMORY_MIN { Err("it must be at least 1mb".to_owned()) } else { Ok(size) }
 }
 
 fn mode(text: &str) -> Result<u32, String> {

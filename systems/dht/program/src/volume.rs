@@ -33,7 +33,7 @@ mod verdict;
 pub(crate) use copies::advise_reader;
 
 use crate::exchange::import::redis_files::FileSettings;
-use dht::FullConfig;
+use dht::Config;
 use dht::dumps::LogMark;
 use dump_files::DumpFiles;
 use first_start::RedisFiles;
@@ -67,7 +67,7 @@ impl<'a> Volume<'a> {
         settings: FileSettings<'a>,
         data: Option<&'a Path>,
         node: NodeId,
-        config: &mut FullConfig,
+        config: &mut Config,
     ) -> Result<Self, ExitError> {
         let files = RedisFiles::new(settings, data);
         let mut record = match data.filter(|data| data.is_dir()) {

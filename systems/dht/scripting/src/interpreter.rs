@@ -74,7 +74,6 @@ impl Interpreter {
     }
 
     /// Frees the garbage of earlier scripts if that is quick, so that [`memory`](Self::memory) does not depend on the collector's phase.
-    #[doc(hidden)]
     pub fn collect_garbage(&self) {
         self.scripts.iter().for_each(|scripts| scripts.state.collect_if_small());
     }

@@ -12,10 +12,9 @@
 
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::config::auth::Users;
 use dht_data::config::nodes::{Node, fingerprint};
-use dht_data::config::tls::TlsSetup;
 use dht_data::protocol::reply::ReplyTo;
 use machine::blob::BLOB_MIN;
 use machine::{Address, Blob, ConnId, Context, Dial, Input, Instant, NodeId, Piece, Tls};
@@ -69,31 +68,26 @@ pub(crate) struct LostConnection {
 
 impl NodeConnections {
     pub(crate) fn new(config: &Config) -> Self {
-        let connection = |node: &Node| NodeConnection {
+        let tls = &config.network.tls;
+        let server_name = |index, node: &Node| {
+            tls.node_host(index).map_or_else(|| node.frame.ip().to_string().into(), Box::from)
+        };
+        let connection = |(index, node): (usize, &Node)| NodeConnection {
             address: Address::Ip(node.frame),
-            tls: None,
+            tls: tls.dials_nodes.then(|| Tls { server_name: server_name(index, node) }),
             conn: None,
             is_accepted: false,
             is_full: false,
             pending: VecDeque::new(),
         };
         Self {
-            nodes: config.nodes.iter().map(connection).collect(),
+            nodes: config.nodes.iter().enumerate().map(connection).collect(),
             fingerprint: fingerprint(&config.nodes),
-            credentials: Users::first_line(&config.users),
-            text_max: frame::text_max(config.limits.key_max, config.limits.value_max),
+            credentials: config.acl.node_login.clone(),
+            text_max: frame::text_max(config.settings.limits.key_max, config.settings.limits.value_max),
             has_timer: false,
             forwarded: 0,
             failed: 0,
-        }
-    }
-
-    /// Decides whether new connections use TLS, and which names the nodes' certificates must contain.
-    pub(crate) fn set_tls(&mut self, config: &Config, tls: &TlsSetup) {
-        for (index, (connection, node)) in self.nodes.iter_mut().zip(&config.nodes).enumerate() {
-            let server_name =
-                tls.node_host(index).map_or_else(|| node.frame.ip().to_string().into(), Box::from);
-            connection.tls = tls.dials_nodes.then_some(Tls { server_name });
         }
     }
 

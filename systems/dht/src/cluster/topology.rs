@@ -19,7 +19,8 @@ use super::listing::{ListedNode, Listing, id_of, push_range};
 use dht_data::commands::server_command::ClusterQuery;
 use dht_data::config::nodes::Node;
 use dht_data::config::tls::TlsSetup;
-use dht_data::config::{Announce, Config};
+use crate::config::Config;
+use dht_data::config::network::Announce;
 use dht_data::keyspace::store::StoreId;
 use machine::{Blob, NodeId, ShardInfo};
 use state::{Member, Placement};
@@ -155,7 +156,7 @@ impl View<'_> {
     }
 
     fn names_cores(&self) -> bool {
-        self.config.announce == Announce::Cores && !self.config.core_ports.is_empty()
+        self.config.network.announce == Announce::Cores && !self.config.network.core_ports.is_empty()
     }
 
     /// The id of the node that this connection is connected to.
@@ -170,7 +171,7 @@ impl View<'_> {
         if node != self.shard.node {
             return static_address(&self.config.nodes, node, self.client.tls).map(|at| (at, SHARED));
         }
-        match self.config.core_ports.get(core.index()) {
+        match self.config.network.core_ports.get(core.index()) {
             // A core's port accepts TLS whenever the node does.
             Some(at) if names_cores => Some((self.own_address(*at), core.0)),
             Some(_) | None => self.shared_address().map(|at| (at, SHARED)),
@@ -178,7 +179,7 @@ impl View<'_> {
     }
 
     fn shared_address(&self) -> Option<(String, u16)> {
-        let (host, port) = self.own_address(self.config.resp?);
+        let (host, port) = self.own_address(self.config.network.resp?);
         Some((host, self.client.tls.and_then(|tls| tls.announced.port).unwrap_or(port)))
     }
 
@@ -193,7 +194,7 @@ impl View<'_> {
         let requested = self.client.server_name.filter(|_| self.config.nodes.len() <= 1);
         let announced = self.client.tls.and_then(|tls| tls.announced.host.clone());
         announced
-            .or_else(|| self.config.announce_ip.map(host_text))
+            .or_else(|| self.config.network.announce_ip.map(host_text))
             .or_else(|| requested.map(str::to_owned))
             .or_else(|| self.client.host.map(host_text))
     }

@@ -12,7 +12,7 @@ use crate::log::SEQUENCER;
 use crate::shard_map::Shard;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::keyspace::Keyspace;
 use dht_data::keyspace::apply::{apply_on_follower, apply_part_on_follower};
 use dht_data::keyspace::directory::TopicKind;

@@ -42,13 +42,12 @@ use crate::log::parallel_recovery::tasks::Task;
 use crate::log::recovery::{Outcome, Recovery, Summary};
 use crate::log::sequencer::Sequencer;
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
 use crate::replication::Replica;
 use crate::stats::Stats;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::replicaof::ReplicaOfStatus;
 use dht_data::commands::names::CommandNames;
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::keyspace::common::Common;
 use dht_data::keyspace::store::StoreId;
 use machine::{CoreId, Parcel, Recovered, Seed, ShardInfo};
@@ -101,7 +100,7 @@ impl Engine {
     pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
         let cluster = Cluster::new(config, shard);
         let data = Dataset::new(config, &cluster, seed);
-        let settings = CoreSettings::new(config.limits, cluster.has_other_nodes());
+        let settings = CoreSettings::new(config.settings.limits, cluster.has_other_nodes());
         Self {
             shard,
             cluster,
@@ -115,10 +114,10 @@ impl Engine {
             slot_states: SlotStates::default(),
             scheduler: Scheduler::default(),
             borrower: Borrower::default(),
-            memory: MemoryLimit::new(shard, config.limits.memory_max, config.limits.policy, seed),
+            memory: MemoryLimit::new(shard, config.settings.limits.memory_max, config.settings.limits.policy, seed),
             following: Following::default(),
             rearrangement: Rearrangement::default(),
-            scripts: Scripts::new(config.warn),
+            scripts: Scripts::new(config.hooks.warn),
             long_script: LongScript::default(),
             log: CoreLog::default(),
             publisher: Publisher::default(),
@@ -149,9 +148,9 @@ impl Engine {
     pub(crate) fn start(
         &mut self,
         config: &Config,
-        replication: Option<&Replication>,
         cx: &mut impl DhtContext,
     ) {
+        let replication = config.replication.as_ref();
         let Outcome { summary, is_replicated, stored } = match self.shared_outcome.take() {
             Some(outcome) => *outcome,
             None => core::mem::take(&mut self.recovery)

@@ -9,8 +9,8 @@ use crate::log::SEQUENCER;
 use crate::log::recovery::Summary;
 use crate::membership::member_list::FOUNDER;
 use crate::message::{DhtContext, LogState};
-use crate::node_config::exit_cause::ExitReport;
-use crate::node_config::replication::Replication;
+use crate::config::exit_cause::ExitReport;
+use crate::config::replication::Replication;
 use crate::replicaof::batch::Batch;
 use crate::replicaof::{Answer, Node, Order, PRIMARY_IS_DHT, Receiver};
 use crate::stats::replicaof::ReplicaOfStatus;
@@ -19,7 +19,7 @@ use core::time::Duration;
 use dht_data::commands::request;
 use dht_data::commands::row::{Command, Flags, Handler, READONLY, WRITE};
 use dht_data::commands::server_command::RoleChange;
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::config::replica_of::Primary;
 use dht_data::keyspace::journal::Journal;
 use dht_data::keyspace::upstream::Upstream;
@@ -269,7 +269,7 @@ impl Following {
                 });
                 continue;
             }
-            if let (Err(why), Some(warn)) = (answer.status, config.warn) {
+            if let (Err(why), Some(warn)) = (answer.status, config.hooks.warn) {
                 warn(&format!("the setting replicaof is ignored: {}", why.text().trim_start_matches("ERR ")));
             }
             outbox.ship_to_all(|| Shipment::ReplicaOf(ReplicaOfEvent::Started));

@@ -19,7 +19,6 @@ use crate::timer::Timer;
 use dht_data::commands::names::CommandNames;
 use dht_data::commands::request;
 use dht_data::config::settings::Settings;
-use dht_data::config::stored_settings::Values;
 use dht_data::keyspace::Keyspace;
 use dht_data::keyspace::common::Common;
 use dht_data::keyspace::journal::Journal;
@@ -79,14 +78,14 @@ impl LongScript {
     pub(super) fn start(
         &mut self,
         scripts: &Scripts,
-        values: &Values,
+        settings: &Settings,
         names: &Arc<CommandNames>,
         cluster: &Cluster,
         now: WallTime,
         cx: &mut impl DhtContext,
     ) {
         let Some(mut job) = self.queued.take() else { return };
-        let limits = values.limits;
+        let limits = settings.limits;
         let has_other_nodes = cluster.has_other_nodes();
         let names = names.clone();
         let mut scripts = Scripts::new(scripts.warn);
@@ -107,7 +106,7 @@ impl LongScript {
         };
         cx.run_blocking(Ticket(0), Work::new(run));
         self.began_at = cx.now();
-        let (busy_after, time_max) = (values.settings.script_busy_after, values.settings.script_time_max);
+        let (busy_after, time_max) = (settings.scripts.busy_after, settings.scripts.time_max);
         let delay = if busy_after.is_zero() { time_max } else { busy_after.min(time_max) };
         cx.set_timer(Timer::LongScript.id(), delay);
     }
@@ -121,7 +120,7 @@ impl LongScript {
         cx: &mut impl DhtContext,
     ) -> Option<Error> {
         let control = self.control.as_ref()?;
-        let deadline = self.began_at + settings.script_time_max;
+        let deadline = self.began_at + settings.scripts.time_max;
         if cx.now() >= deadline {
             control.end_at_time_limit();
             None

@@ -9,7 +9,7 @@ use crate::failed_logins::LoginSource;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::{ClientLoad, DhtContext, MemoryUse, Message};
-use crate::node_config::dumps::SaveIntervals;
+use crate::config::dumps::SaveIntervals;
 use crate::replicaof::Order;
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
@@ -126,7 +126,7 @@ impl DirectiveMessage {
     }
 }
 
-/// A message to core 0 about [dumps](crate::node_config::dumps).
+/// A message to core 0 about [dumps](crate::config::dumps).
 #[derive(Debug)]
 pub(crate) enum DumpRequest {
     Command(ReplyTo, SnapshotRequest),

@@ -31,7 +31,6 @@ pub(crate) enum SlotState {
 /// The stages through which a batch of slots passes while it moves from a source shard to a target shard. Simulation tests
 /// inject faults at these stages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum MoveStage {
     /// The target receives the keys.
     Copying,

@@ -5,7 +5,7 @@ use crate::execution::directives::Directives;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::replication::directive::{Directive, STALENESS_MAX};
 use crate::shard_map::topology::Topology;
 use dht_data::keyspace::common::{Common, Source};

@@ -3,7 +3,7 @@
 
 use dht_data::commands::acl_rules::rule_context;
 use dht_data::config::Limits;
-use dht_data::config::stored_settings::Values;
+use dht_data::config::settings::Settings;
 use dht_data::keyspace::common::Common;
 use dht_data::keyspace::moves::WHOLE_BYTES_MAX;
 use dht_data::keyspace::stores::Stores;
@@ -11,8 +11,8 @@ use dht_data::keyspace::stores::Stores;
 #[derive(Debug)]
 pub(crate) struct CoreSettings {
     /// A change takes effect with the next call of [`combine`](Self::combine).
-    pub(super) node: Values,
-    current: Values,
+    pub(super) node: Settings,
+    current: Settings,
     /// Set if the service's copy of the values in effect is outdated.
     pub(crate) has_changed: bool,
     /// Set while a member of the shard is known to run a release without idempotent producers.
@@ -20,15 +20,15 @@ pub(crate) struct CoreSettings {
     /// Set while a member of the shard might run a release that cannot apply `Effect::Move`.
     pub(super) logs_whole_values: bool,
     has_other_nodes: bool,
-    /// The value of `FullConfig::small_bytes_max`.
+    /// The value of `Testing::small_bytes_max`.
     pub(crate) small_bytes_max: Option<usize>,
 }
 
 impl CoreSettings {
     pub(super) fn new(limits: Limits, has_other_nodes: bool) -> Self {
         Self {
-            node: Values::default(),
-            current: Values { limits, ..Values::default() },
+            node: Settings::default(),
+            current: Settings { limits, ..Settings::default() },
             has_changed: false,
             refuses_producers: false,
             logs_whole_values: false,
@@ -37,7 +37,7 @@ impl CoreSettings {
         }
     }
 
-    pub(crate) fn current(&self) -> &Values {
+    pub(crate) fn current(&self) -> &Settings {
         &self.current
     }
 
@@ -46,23 +46,23 @@ impl CoreSettings {
     }
 
     /// Computes the values in effect, and returns them.
-    pub(super) fn combine(&mut self, common: &Common) -> &Values {
+    pub(super) fn combine(&mut self, common: &Common) -> &Settings {
         self.current = self.node.clone().with(common.settings.iter().flat_map(|stored| stored.changes()));
         &self.current
     }
 
     pub(super) fn pass_to(&self, stores: &mut Stores) {
-        let Values { limits, settings, encoding } = &self.current;
+        let settings @ Settings { limits, encoding, .. } = &self.current;
         for store in stores.iter_mut() {
-            store.databases.track(settings.policy(limits.policy).tracking());
+            store.databases.track(limits.policy.tracking());
             store.hll_sparse_max = encoding.hll_sparse_max();
             store.stream_chunk_max = encoding.stream_chunk_max();
             store.message_window = (!self.refuses_producers).then_some(settings.message_window);
             store.has_other_nodes = self.has_other_nodes;
             store.whole_bytes_max =
                 (!self.logs_whole_values).then_some(self.small_bytes_max.unwrap_or(WHOLE_BYTES_MAX));
-            store.programs.interpreter.set_memory_max(settings.script_memory_max);
-            store.users.context = rule_context(settings.grants_all_channels);
+            store.programs.interpreter.set_memory_max(settings.scripts.memory_max);
+            store.users.context = rule_context(settings.logins.grants_all_channels);
         }
     }
 }

@@ -66,7 +66,6 @@ impl Loader {
     }
 
     /// Like [`new`](Self::new), with the window of the streams that commands create.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_window(now: WallTime, window: MessageWindow) -> Self {
         let limits = Limits {
@@ -119,7 +118,6 @@ impl Loader {
     ///
     /// # Errors
     /// Returns the reason if the piece conflicts with the earlier ones.
-    #[doc(hidden)]
     pub fn insert_piece(&mut self, key: &RdbKey<'_>, piece: Piece) -> Result<(), &'static str> {
         // The loader compares expiries with the time 0 (`BEFORE_ANY_EXPIRY`), so an expiry must be at least 1 ms to keep the key from
         // expiring during the import.
@@ -137,7 +135,6 @@ impl Loader {
     ///
     /// # Errors
     /// Returns the error of `visit`, or that of [`insert_piece`](Self::insert_piece) as `invalid` converts it.
-    #[doc(hidden)]
     pub fn assemble<E>(
         &mut self,
         key: &RdbKey<'_>,

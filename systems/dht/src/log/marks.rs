@@ -1,7 +1,7 @@
 //! Finds the [`LogMark`] at which a stored log ends, without applying its effects.
 
 use crate::log::record;
-use crate::node_config::dumps::LogMark;
+use crate::config::dumps::LogMark;
 use machine::Recovered;
 
 /// Follows the snapshot parts and records of a log.

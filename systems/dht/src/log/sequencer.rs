@@ -8,7 +8,7 @@ use crate::log::recovery::Summary;
 use crate::log::snapshots::Snapshots;
 use crate::log::unwritten::Unwritten;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
-use crate::node_config::dumps::LogMark;
+use crate::config::dumps::LogMark;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
@@ -107,7 +107,7 @@ impl Sequencer {
             pending: Group::default(),
             appended: VecDeque::new(),
             appended_bytes: 0,
-            backlog_max: backlog_max(&config.limits),
+            backlog_max: backlog_max(&config.settings.limits),
             end: LogPosition::default(),
             unwritten: None,
             timer: None,
@@ -214,7 +214,7 @@ impl Sequencer {
     #[inline]
     fn behind_at(&self) -> Option<Instant> {
         let (_, oldest) = self.appended.front()?;
-        (self.durability == Durability::Batch).then(|| oldest.appended_at + LAG_MAX)
+        self.durability.syncs_later().then(|| oldest.appended_at + LAG_MAX)
     }
 
     pub(crate) fn on_log_timer(&mut self, cx: &mut impl DhtContext) {
@@ -232,7 +232,7 @@ impl Sequencer {
         let awaited = match (self.state, self.durability) {
             (LogState::Refusing(error), _) => return Err(error),
             (_, Durability::Memory) => self.snapshots.begin_without_log(cx).map(Awaited::Snapshot),
-            (_, Durability::Batch | Durability::Sync) => Some(Awaited::Log(self.append_and_sync(cx))),
+            (_, Durability::Batch | Durability::Write | Durability::Sync) => Some(Awaited::Log(self.append_and_sync(cx))),
         };
         Ok((self.mark, awaited))
     }

@@ -13,7 +13,8 @@ use crate::message::{DhtContext, FromSequencer, Message, RequestOutcome, ToSeque
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::config::{Config, Durability};
+use crate::config::Config;
+use dht_data::config::Durability;
 use dht_data::protocol::errors::{Error, StorageError};
 use machine::{CoreId, Instant, LogPosition, StorageEvent};
 
@@ -85,7 +86,7 @@ impl Snapshots {
             committed: 0,
             drained: 0,
             saves_at_stop: config.has_data && config.durability == Durability::Memory,
-            warn: config.warn,
+            warn: config.hooks.warn,
         }
     }
 

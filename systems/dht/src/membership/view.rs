@@ -53,10 +53,8 @@ pub struct MemberView {
     pub is_disk_full: bool,
     pub is_disk_hung: bool,
     /// If the member's disk is slow, the time in which a write becomes durable.
-    #[doc(hidden)]
     pub slow_disk_ms: Option<u64>,
     /// If the member's wall clock is far off, the time by which it is ahead of the median of all members.
-    #[doc(hidden)]
     pub clock_error_seconds: Option<i64>,
     /// The member lacks data, or is still catching up with the leader.
     pub is_syncing: bool,

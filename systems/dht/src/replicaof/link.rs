@@ -7,7 +7,7 @@ use crate::message::DhtContext;
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::config::replica_of::{Primary, ReplicaOf};
 use dht_data::keyspace::journal::Journal;
 use dht_data::keyspace::upstream::Upstream;
@@ -35,14 +35,13 @@ pub(crate) struct Node<'a> {
     pub(crate) config: &'a Config,
     pub(crate) settings: &'a ReplicaOf,
     pub(crate) journal: &'a Journal,
-    pub(crate) tls_port: Option<u16>,
     pub(crate) is_replicated: bool,
     pub(crate) has_other_shards: bool,
 }
 
 impl Node<'_> {
     pub(crate) fn warn(&self, text: &str) {
-        self.config.warn.iter().for_each(|warn| warn(&format!("replicaof: {text}")));
+        self.config.hooks.warn.iter().for_each(|warn| warn(&format!("replicaof: {text}")));
     }
 }
 
@@ -88,7 +87,8 @@ impl Link {
             ([], password) => send(conn, &[b"AUTH", password], cx),
             (user, password) => send(conn, &[b"AUTH", user, password], cx),
         }
-        let port = node.tls_port.filter(|_| *uses_tls).or(node.config.resp.map(|at| at.port()));
+        let network = &node.config.network;
+let port = network.tls.port.filter(|_| *uses_tls).or(network.resp.map(|at| at.port()));
         let port = port.unwrap_or(0).to_string();
         let options: [&[&[u8]]; 3] = [
             &[b"REPLCONF", b"listening-port", port.as_bytes()],
@@ -197,7 +197,7 @@ impl Link {
         cx: &mut impl DhtContext,
     ) -> Result<Option<Work>, Fault> {
         let work = loop {
-            match self.decoder.next(&node.config.limits)? {
+            match self.decoder.next(&node.config.settings.limits)? {
                 Step::Continue => {}
                 Step::RequestSync(None) => send(self.conn, &[b"PSYNC", b"?", b"-1"], cx),
                 Step::RequestSync(Some(at)) => {

@@ -1,6 +1,6 @@
 //! The ways in which a node stops taking part in its Raft group.
 
-use crate::node_config::exit_cause::ExitCause;
+use crate::config::exit_cause::ExitCause;
 
 /// If a node cannot be a member with its current data directory, its error message ends with this text. A restart does not fix such an
 /// error.

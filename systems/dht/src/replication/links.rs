@@ -5,8 +5,8 @@ use super::clocks::ClockOffset;
 use super::protocol::{self, Control};
 use crate::membership::member_list::{Endpoint, MemberList};
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
-use dht_data::config::Config;
+use crate::config::replication::Replication;
+use crate::config::Config;
 use dht_data::protocol::archive;
 use machine::{Address, ConnId, Metrics, WallTime};
 use peers::Peers;
@@ -74,7 +74,7 @@ impl Links {
             tls_support: MemberSupport::default(),
             endpoint: Endpoint {
                 host,
-                port: config.resp.map_or(0, |at| at.port()),
+                port: config.network.resp.map_or(0, |at| at.port()),
                 link_port: replication.links.port(),
             },
             up: BTreeMap::new(),

@@ -2,8 +2,7 @@
 //! leader.
 
 use super::{Raft, Reporter, Status};
-use crate::node_config::replication::Replication;
-use dht_data::config::Config;
+use crate::config::replication::Replication;
 use dht_data::config::settings::Settings;
 use dht_data::config::stored_settings::StoredSettings;
 
@@ -20,7 +19,6 @@ impl Options {
     /// Lists the options that are in effect, including those that the shard has stored as settings.
     pub(super) fn effective(
         replication: &Replication,
-        config: &Config,
         settings: &Settings,
         is_open: bool,
     ) -> Vec<(String, String)> {
@@ -28,10 +26,10 @@ impl Options {
             ("election-timeout", format!("{:?}", replication.election_timeout)),
             ("sentinel-name", replication.sentinel_name.to_string()),
             ("job-queues", replication.job_queues.join(",")),
-            ("maxmemory", config.limits.memory_max.to_string()),
-            ("maxmemory-policy", settings.policy(config.limits.policy).name().to_owned()),
-            ("max-value", config.limits.value_max.to_string()),
-            ("databases", config.limits.databases.to_string()),
+            ("maxmemory", settings.limits.memory_max.to_string()),
+            ("maxmemory-policy", settings.limits.policy.name().to_owned()),
+            ("max-value", settings.limits.value_max.to_string()),
+            ("databases", settings.limits.databases.to_string()),
             ("notify-keyspace-events", settings.keyspace_events.to_string()),
             ("authentication", if is_open { "off" } else { "on" }.to_owned()),
         ];

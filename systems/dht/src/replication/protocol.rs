@@ -6,7 +6,7 @@
 use crate::log::history::Mark;
 use crate::log::replicated::Checkpoint;
 use crate::membership::member_list::{Endpoint, MemberList};
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use consensus::SnapshotPosition;
 use core::ops::RangeInclusive;
 use dht_data::config::tls::TlsAddress;

@@ -10,7 +10,7 @@ use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placemen
 use crate::log::sequencer::acknowledge;
 use crate::membership::member_list::{Endpoint, FOUNDER, MemberList};
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::shard_map::ShardMap;
 use bytes::Bytes;
 use consensus::{Effect, Group, Replay};

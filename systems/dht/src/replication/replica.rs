@@ -26,12 +26,12 @@ use crate::log::replicated::Stored;
 use crate::log::sequencer::LogInput;
 use crate::log::snapshots::Snapshots;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToReplica, ToSequencer};
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::timer::Timer;
 use bytes::Bytes;
 use core::time::Duration;
-use dht_data::config::Config;
-use dht_data::config::settings::Settings;
+use crate::config::Config;
+use crate::config::exit_cause::ExitReport;
 use dht_data::config::stored_settings::StoredSettings;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
 
@@ -39,6 +39,7 @@ use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, Stor
 #[derive(Debug)]
 pub(crate) struct Replica {
     config: Replication,
+    exit_report: ExitReport,
     options: Options,
     reporter: Reporter,
     raft: Raft,
@@ -77,7 +78,7 @@ impl Replica {
     ) -> Self {
         let mut replica = Self {
             options: Options::default(),
-            reporter: Reporter::new(replication.inform, config.warn),
+            reporter: Reporter::new(replication.inform, config.hooks.warn),
             raft: Raft::resume(stored, &replication, cx),
             links: Links::new(config, &replication),
             host_names: HostNames::default(),
@@ -99,6 +100,7 @@ impl Replica {
             restart_at: None,
             drained: 0,
             config: replication,
+            exit_report: config.hooks.exit_report.clone(),
         };
         replica.apply_effects(Bytes::new());
         replica.on_placement_stored(cx);
@@ -107,15 +109,13 @@ impl Replica {
         replica
     }
 
-    /// Records this node's options, which may have changed. `is_open` is true if the configuration requires no password.
+    /// Records this node's options, which may have changed.
     pub(crate) fn set_options(
         &mut self,
         config: &Config,
-        settings: &Settings,
         stored: Option<&StoredSettings>,
-        is_open: bool,
     ) {
-        let effective = Options::effective(&self.config, config, settings, is_open);
+        let effective = Options::effective(&self.config, &config.settings, config.acl.is_open());
         self.shards.states.set_options(&effective);
         self.options = Options::new(effective, stored);
     }
@@ -363,7 +363,7 @@ impl Replica {
         match exit {
             Exit::Fail(why) if !self.raft.has_ended() => cx.fail(&why),
             Exit::FailBecause(cause, why) if !self.raft.has_ended() => {
-                self.config.exit_report.fail(cause, &why, cx)
+                self.exit_report.fail(cause, &why, cx)
             }
             Exit::Reload(why) if !self.raft.has_ended() && self.drained == 0 => {
                 cx.restart(&format!("{why}, so the node reloads its data from disk"))

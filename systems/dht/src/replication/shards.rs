@@ -24,7 +24,7 @@ use super::{Exit, RESOLVE_TICKS, Raft, Reporter, Seeds, Status};
 use crate::log::replicated::Placement;
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::shard_map::operation::MoveProgress;
 use awareness::Awareness;
 use coordinator::Coordination;

@@ -14,7 +14,8 @@ use core::time::Duration;
 use dht_data::commands::row::Command;
 use dht_data::commands::server_command::Acknowledgements;
 use dht_data::commands::table::id_of;
-use dht_data::config::{Config, Durability};
+use crate::config::Config;
+use dht_data::config::Durability;
 use dht_data::protocol::errors::Result;
 
 const WAIT: usize = id_of("wait");
@@ -64,7 +65,7 @@ pub(super) fn wait(
         clients.reply(session, |reply| wanted.write_reply(is_durable, 0, &mut reply.resp()));
         return Ok(());
     }
-    let batch = (wanted.local.is_some() && durability == Durability::Batch)
+    let batch = (wanted.local.is_some() && durability.syncs_later())
         .then(|| engine.log.request_durability(&mut engine.data));
     let awaited = Awaited::Acknowledgements { wanted, is_durable, batch };
     clients.begin_timed_wait(session, awaited, timeout, cx);

@@ -53,7 +53,7 @@ pub(super) fn execute(
         }
         AclCommand::GeneratePassword { digits } => {
             let bytes =
-                (node.acl.random)().ok_or("ERR this server has no source of secure random numbers")?;
+                (node.config.acl.random)().ok_or("ERR this server has no source of secure random numbers")?;
             clients.reply_resp(session, |writer| writer.bulk(&hexadecimal(&bytes).as_bytes()[..digits]))
         }
         AclCommand::Load => use_acl_file(session, |file| (file.read)(&file.path).map(Some), node, cx),
@@ -88,7 +88,7 @@ fn use_acl_file(
     node: &Node,
     cx: &mut impl DhtContext,
 ) -> Result {
-    let file = node.acl.file.clone().ok_or(NO_FILE)?;
+    let file = node.config.acl.file.clone().ok_or(NO_FILE)?;
     let reply_to = session.reserve_reply();
     session.held.at_barrier = true;
     let run = move || {
@@ -121,7 +121,7 @@ pub(super) fn on_file_work_done(
 /// would surprise an operator who has just edited the configuration. Call this function after recovery.
 pub(super) fn warn_of_overridden_users(engine: &Engine, node: &Node) {
     const NAMES_MAX: usize = 10;
-    let (Some(store), Some(warn), 0) = (engine.data.stores.first(), node.config.warn, node.shard.core.0)
+    let (Some(store), Some(warn), 0) = (engine.data.stores.first(), node.config.hooks.warn, node.shard.core.0)
     else {
         return;
     };

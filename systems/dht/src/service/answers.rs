@@ -1,6 +1,6 @@
 //! Answers a [query](super::queries) from the state of this core's subsystems, and passes the outcome of a finished query on.
 
-use super::DhtCore;
+use super::Dht;
 use super::idle_cores::Activity;
 use super::queries::{Answer, Finished, NOT_REPLICATED};
 use crate::clients::session::Session;
@@ -12,7 +12,7 @@ use dht_data::config::parameters::ConfigChange;
 use dht_data::protocol::errors::Result;
 use machine::CoreId;
 
-impl DhtCore {
+impl Dht {
     /// Asks every core, including this one.
     pub(super) fn query_every_core(
         &mut self,
@@ -25,7 +25,7 @@ impl DhtCore {
         {
             return Err(format!("ERR No such user '{user}'").into());
         }
-        if matches!(query, Query::ClusterStatus | Query::ChangeCluster(_)) && self.node.replication.is_none()
+        if matches!(query, Query::ClusterStatus | Query::ChangeCluster(_)) && self.node.config.replication.is_none()
         {
             return Err(NOT_REPLICATED);
         }

@@ -9,7 +9,7 @@ use crate::cluster::topology::Client;
 use crate::execution::engine::Engine;
 use crate::message::DhtContext;
 use dht_data::commands::server_command::ClusterQuery;
-use dht_data::config::Announce;
+use dht_data::config::network::Announce;
 use dht_data::protocol::errors::{Error, Result, shown};
 use machine::Piece;
 
@@ -22,8 +22,8 @@ pub(super) fn describe(
     cx: &mut impl DhtContext,
 ) -> Result {
     let server_name = cx.tls_session(session.conn).and_then(|tls| tls.server_name);
-    let client = Client { server_name: server_name.as_deref(), ..session.as_cluster_client(&node.tls) };
-    if node.replication.is_none() {
+    let client = Client { server_name: server_name.as_deref(), ..session.as_cluster_client(&node.config.network.tls) };
+    if node.config.replication.is_none() {
         let text = engine.cluster.reply(query, &node.config, client, session.version());
         clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
         return Ok(());
@@ -33,7 +33,7 @@ pub(super) fn describe(
     let placement = Placement { engine };
     let listing = routes.listing(client, |slot| placement.owner(slot));
     let lists_slots = matches!(query, ClusterQuery::Slots | ClusterQuery::Shards | ClusterQuery::Nodes);
-    if lists_slots && node.config.announce == Announce::Node && session.routing.entry_node.is_none() {
+    if lists_slots && node.config.network.announce == Announce::Node && session.routing.entry_node.is_none() {
         session.routing.is_cluster_client = true;
         session.pipe.iter_mut().for_each(|pipe| pipe.has_new_settings = true);
     }
@@ -42,7 +42,7 @@ pub(super) fn describe(
 }
 
 pub(super) fn shard_status(engine: &Engine, node: &Node) -> Result<String> {
-    node.replication.as_ref().ok_or(NOT_REPLICATED)?;
+    node.config.replication.as_ref().ok_or(NOT_REPLICATED)?;
     let topology = engine.role.topology().ok_or("CLUSTERDOWN this node is still joining the cluster")?;
     Ok(topology.status_json().to_string())
 }

@@ -1,10 +1,9 @@
 //! CONFIG GET, and the choice of the subsystem that executes a CONFIG SET.
 
 use super::dumps::Dumps;
-use super::node::Node;
 use super::submission::submit_shard_change;
-use super::{DhtCore, following, settings};
-use crate::clients::pipe::Origin;
+use super::{Dht, following, settings};
+use crate::config::Config;
 use crate::clients::session::Session;
 use crate::execution::outbox::DumpRequest;
 use crate::message::DhtContext;
@@ -21,7 +20,7 @@ use dht_data::protocol::glob_pattern;
 const SET_USER: usize = id_of("acl|setuser");
 const REPLICAOF: usize = id_of("replicaof");
 
-impl DhtCore {
+impl Dht {
     /// `words` are the names and values.
     pub(super) fn config_set(
         &mut self,
@@ -52,27 +51,13 @@ impl DhtCore {
     }
 
     fn set_parameters(&mut self, session: &mut Session, words: &[&[u8]], cx: &mut impl DhtContext) -> Result {
-        let changes = parameters::parse_changes(words, &self.node.config, &self.node.tls)?;
+        let Config { settings, durability, network, .. } = &self.node.config;
+        let changes = parameters::parse_changes(words, settings, *durability, network)?;
         if let Some(password) = parameters::new_password(words) {
             return self.set_default_password(session, password, changes, cx);
         }
-        if self.node.replication.is_some() && !changes.iter().all(ConfigChange::stays_with_node) {
-            let Some(old) = settings::member_with_support(Some(false), &self.engine) else {
-                return settings::store(session, words, changes, &mut self.engine, &mut self.node);
-            };
-            // The client expects a change of the follower that has forwarded the command.
-            if session.peer.origin != Origin::Direct {
-                return Err(format!(
-                    "ERR the node at {} must be upgraded before CONFIG SET can be forwarded",
-                    old.endpoint
-                )
-                .into());
-            }
-            self.node.warn(&format!(
-                "CONFIG SET has changed only this node, because the node at {} runs a version without stored settings: repeat the \
-                 command after the upgrade",
-                old.endpoint
-            ));
+        if self.node.config.replication.is_some() && !changes.iter().all(ConfigChange::stays_with_node) {
+            return settings::store(session, words, changes, &mut self.engine, &mut self.node);
         }
         self.query_every_core(session, Query::Configure(changes), cx)
     }
@@ -86,7 +71,7 @@ impl DhtCore {
         cx: &mut impl DhtContext,
     ) -> Result {
         if !other_changes.is_empty() {
-            if self.node.replication.is_some() {
+            if self.node.config.replication.is_some() {
                 return Err(
                     "ERR requirepass applies to all nodes, so it must be set by a CONFIG SET of its own"
                         .into(),
@@ -114,9 +99,9 @@ impl DhtCore {
             Some(if lowercase == name.as_bytes() { *pattern } else { name.as_bytes() })
         };
         let view = self.engine.role.optional_view().map(|view| view.for_client(session.info.is_tls));
-        let Node { config, settings, encoding, unix_socket, tls, acl, .. } = &self.node;
+        let Config { settings, acl, .. } = &self.node.config;
         let acl_file = acl.file.as_ref().map(|file| file.path.display().to_string());
-        let mut wanted: Vec<(&[u8], String)> = parameters::all(config, settings, *encoding, unix_socket, tls)
+        let mut wanted: Vec<(&[u8], String)> = self.node.parameters(settings)
             .into_iter()
             .filter(|(name, _)| *name != "save" || self.dumps.is_none())
             .chain(self.dumps.iter().flat_map(|dumps| dumps.parameters()))

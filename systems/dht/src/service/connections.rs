@@ -3,7 +3,7 @@
 use super::listeners::Listener;
 use super::queries::Asker;
 use super::routing::encrypted_pipes::UPGRADE;
-use super::{DhtCore, health};
+use super::{Dht, health};
 use crate::clients::Port;
 use crate::message::DhtContext;
 use crate::stats::metrics_server::PageRoute;
@@ -14,7 +14,7 @@ use web::{HttpEvent, Response};
 use wire::cluster_auth::PROOF;
 use wire::link_tls::LinkTls;
 
-impl DhtCore {
+impl Dht {
     pub(super) fn on_accepted(
         &mut self,
         conn: ConnId,
@@ -35,7 +35,7 @@ impl DhtCore {
         }
     }
 
-    pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+    pub(super) fn handle_writable(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         if let Some(session) = self.clients.take_by_link(conn) {
             return self.clients.retry_request(session, cx);
         }
@@ -50,7 +50,7 @@ impl DhtCore {
         self.engine.role.replica_mut().into_iter().for_each(|replica| replica.shards.on_writable(conn));
     }
 
-    pub(super) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+    pub(super) fn handle_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_read_closed(conn, cx);
         } else if let Some(receiver) = self.engine.following.receiver_of(conn) {
@@ -60,7 +60,7 @@ impl DhtCore {
         }
     }
 
-    pub(super) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl DhtContext) {
+    pub(super) fn handle_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl DhtContext) {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_close(conn, reason, cx);
         } else if let Some(receiver) = self.engine.following.receiver_of(conn) {
@@ -72,7 +72,7 @@ impl DhtCore {
         }
     }
 
-    pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
+    pub(super) fn handle_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         let Some(session) = self.clients.take(conn) else { return self.on_other_bytes(conn, input, cx) };
         let is_placed = session.placed_in == Some(self.engine.cluster.arrangement());
         let staying = if is_placed {
@@ -164,7 +164,7 @@ impl DhtCore {
         }
         if self.opening_pipes.owns(conn) {
             if self.admit_pipe(conn, input, cx) && !input.bytes().is_empty() {
-                self.on_bytes(conn, input, cx);
+                self.handle_bytes(conn, input, cx);
             }
             return;
         }
@@ -193,7 +193,7 @@ impl DhtCore {
 
     /// Passes a pipe from the link port to the core that will serve it.
     fn assign_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
-        if self.node.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
+        if self.node.config.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
             return cx.abort(conn);
         }
         let core = self.transfers.next_core(Port::Resp, None, &self.engine);
@@ -211,7 +211,7 @@ impl DhtCore {
             cx.abort(conn);
             return false;
         }
-        self.open_session(conn, from, Port::Resp, self.node.config.resp, cx);
+        self.open_session(conn, from, Port::Resp, self.node.config.network.resp, cx);
         let Some(mut session) = self.clients.take(conn) else { return false };
         session.peer.is_encrypted_pipe = true;
         session.info.is_tls = *is_client_tls == 1;

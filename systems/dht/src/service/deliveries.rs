@@ -1,7 +1,7 @@
 //! Delivers replies to the clients of this core. The replies come from other cores or from transactions, or were held until the log was
 //! durable.
 
-use super::{DhtCore, blocking};
+use super::{Dht, blocking};
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Entry, Kind};
@@ -10,7 +10,7 @@ use dht_data::keyspace::events::Event;
 use dht_data::protocol::buffer::Buffer;
 use machine::CoreId;
 
-impl DhtCore {
+impl Dht {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
         match shipment {
             Shipment::DumpRequest(request) => {

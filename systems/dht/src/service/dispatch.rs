@@ -4,7 +4,7 @@ use super::acknowledgements::postpone_wait;
 use super::cluster_commands::explain_administration;
 use super::pubsub::{self, check_subscriber};
 use super::submission::{hold_reply, submit};
-use super::{DhtCore, blocking, pause, sentinel, sentinel_port, transactions};
+use super::{Dht, blocking, pause, sentinel, sentinel_port, transactions};
 use crate::clients::Port;
 use crate::clients::session::Session;
 use crate::execution::transaction::Transaction;
@@ -49,7 +49,7 @@ impl<'r> Parsed<'r> {
     }
 }
 
-impl DhtCore {
+impl Dht {
     /// Returns true if the next request must stay in the input for now. The session is then blocked, and the request is read again when
     /// the session is resumed.
     #[inline]
@@ -76,7 +76,7 @@ impl DhtCore {
                 !command.has_one_key
                     && (pubsub::postpone(session, command, &self.engine)
                         || self.placement().postpone(session, command, words)
-                        || postpone_wait(session, command, self.node.replication.is_some()))
+                        || postpone_wait(session, command, self.node.config.replication.is_some()))
             })
     }
 
@@ -124,14 +124,14 @@ impl DhtCore {
 
     #[inline]
     fn check_key_length(&self, key: &[u8]) -> Result {
-        let key_max = self.node.config.limits.key_max;
+        let key_max = self.node.limits().key_max;
         if key.len() <= key_max { Ok(()) } else { Err(Error::key_too_long(key_max)) }
     }
 
     #[inline]
     fn check_slots(&self, session: &Session, slots: &[Slot]) -> Result {
         self.engine.cluster.check_slots(slots, session.port.store().is_some(), || {
-            session.info.is_tls.then_some(&self.node.tls)
+            session.info.is_tls.then_some(&self.node.config.network.tls)
         })
     }
 
@@ -147,9 +147,9 @@ impl DhtCore {
             return self.execute_at_sentinel_port(session, command, parsed, cx);
         }
         let Some(command) =
-            parsed.command.filter(|command| !command.has(REPLICATED) || self.node.replication.is_some())
+            parsed.command.filter(|command| !command.has(REPLICATED) || self.node.config.replication.is_some())
         else {
-            if words[0] == PIPE_COMMAND && self.node.replication.is_some() && session.port != Port::Sentinel {
+            if words[0] == PIPE_COMMAND && self.node.config.replication.is_some() && session.port != Port::Sentinel {
                 return self.gateway().accept_preamble(session, &words[1..]);
             }
             // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the
@@ -162,7 +162,7 @@ impl DhtCore {
         let resolved = table::resolve(command, words);
         self.engine.stats.command_read(resolved.as_ref().unwrap_or(&command));
         let command = resolved.map_err(|error| {
-            self.node.replication.as_ref().and_then(|_| explain_administration(words)).unwrap_or(error)
+            self.node.config.replication.as_ref().and_then(|_| explain_administration(words)).unwrap_or(error)
         })?;
         session.last_command = Some(command);
         if session.must_authenticate()
@@ -222,7 +222,7 @@ impl DhtCore {
             return Ok(());
         }
         if self.engine.data.is_monitored() {
-            pubsub::monitor(session, &request, &mut self.engine, &self.node.config.limits);
+            pubsub::monitor(session, &request, &mut self.engine, self.node.limits());
         }
         match command.handler {
             Handler::Keys(_) if command.has(PUBSUB) && !self.engine.data.has_lent_stores() => {

@@ -1,4 +1,4 @@
-//! Keeps the [dump](crate::node_config::dumps) of a server in Redis's place current. This file has the part of every core: it passes
+//! Keeps the [dump](crate::config::dumps) of a server in Redis's place current. This file has the part of every core: it passes
 //! requests to the [`Scheduler`] on core 0, counts unsaved changes, and slows its clients down if they outrun the dump.
 
 mod rewrites;
@@ -12,12 +12,13 @@ use crate::execution::engine::Engine;
 use crate::execution::outbox::{DumpEvent, DumpRequest};
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
-use crate::node_config::dumps::{DumpSettings, SaveIntervals};
+use crate::config::dumps::{DumpSettings, SaveIntervals};
 use crate::stats::info::SnapshotInfo;
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::commands::server_command::SnapshotRequest;
-use dht_data::config::{Config, parameters};
+use crate::config::Config;
+use dht_data::config::parameters;
 use dht_data::protocol::errors::Result;
 use machine::{CoreId, Instant};
 pub(super) use scheduler::Scheduler;
@@ -128,7 +129,7 @@ impl Dumps {
             }
             DumpEvent::ShutDown(by) => {
                 clients.shutdown_requested_late(by, cx);
-                config.terminate.inspect(|terminate| terminate());
+                config.hooks.terminate.inspect(|terminate| terminate());
             }
             DumpEvent::Intervals(intervals) => self.settings.intervals = intervals,
             DumpEvent::Congested(is_congested) => {

@@ -2,7 +2,7 @@
 
 use super::queries::Asker;
 use super::shutdown::Shutdown;
-use super::{DhtCore, blocking, key_transfers, pubsub, transactions};
+use super::{Dht, blocking, key_transfers, pubsub, transactions};
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
 use crate::log::SEQUENCER;
@@ -20,7 +20,7 @@ const UNBLOCKED: Error = Error::new(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
 );
 
-impl DhtCore {
+impl Dht {
     /// Handles an event that may change this core's answers to monitoring commands.
     #[inline]
     pub(super) fn on_event<C: DhtContext>(&mut self, cx: &mut C, handle: impl FnOnce(&mut Self, &mut C)) {
@@ -35,7 +35,7 @@ impl DhtCore {
         self.engine.follow_clock(cx.clocks());
         handle(self, cx);
         self.deliver_own_shipments(cx);
-        if self.checks_invariants {
+        if self.node.config.testing.checks_invariants {
             self.engine.check_invariants();
         }
     }
@@ -58,7 +58,7 @@ impl DhtCore {
     fn start_background_work(&mut self, cx: &mut impl DhtContext) {
         self.handle_shard_events(cx);
         self.continue_following(cx);
-        let tracked_keys_max = self.engine.settings.current().settings.tracked_keys_max;
+        let tracked_keys_max = self.engine.settings.current().tracked_keys_max;
         self.engine.notifications().limit_tracked_keys(tracked_keys_max);
         self.deliver_own_shipments(cx);
         self.trackers().push_postponed(cx);
@@ -157,11 +157,11 @@ impl DhtCore {
     /// Must be called after the topology or the view has changed.
     pub(super) fn adopt_topology(&mut self, cx: &mut impl DhtContext) {
         let Some(topology) = self.engine.role.topology().cloned() else { return };
-        if !self.node.config.limits.cluster_enabled {
+        if !self.node.limits().cluster_enabled {
             if !topology.has_several_shards() {
                 return;
             }
-            self.node.config.limits.cluster_enabled = true;
+            self.node.config.settings.limits.cluster_enabled = true;
             self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
         }
         self.gateway().update_routes(topology, cx);
@@ -217,7 +217,7 @@ impl DhtCore {
 
     #[inline]
     fn continue_following(&mut self, cx: &mut impl DhtContext) {
-        self.engine.run_receiver(&self.node.config, self.node.tls.port, self.shutdown.is_running(), cx);
+        self.engine.run_receiver(&self.node.config, self.shutdown.is_running(), cx);
         if self.engine.following.take_must_unblock_clients() {
             for conn in self.clients.find(Session::is_waiting) {
                 self.clients.interrupt_wait(conn, Some(UNBLOCKED), cx);

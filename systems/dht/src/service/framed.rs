@@ -1,7 +1,7 @@
 //! Reads requests in the framed text protocol. If another static node (see `--nodes`) owns a request's key, the request is forwarded to
 //! that node.
 
-use super::DhtCore;
+use super::Dht;
 use super::dispatch::Parsed;
 use super::reading::consume;
 use crate::clients::session::Session;
@@ -25,7 +25,7 @@ const DEL: usize = id_of("del");
 /// The longest frame from an unauthenticated client: a command word, a user name and a password.
 const UNAUTHENTICATED_MAX: usize = 2 * WORD_MAX + 64;
 
-impl DhtCore {
+impl Dht {
     pub(super) fn read_framed_text(
         &mut self,
         session: &mut Session,
@@ -33,7 +33,7 @@ impl DhtCore {
         cx: &mut impl DhtContext,
     ) {
         while self.clients.may_read(session, input, cx) {
-            let limits = &self.node.config.limits;
+            let limits = self.node.limits();
             let text_max = if session.must_authenticate() {
                 UNAUTHENTICATED_MAX
             } else {
@@ -109,7 +109,7 @@ impl DhtCore {
         }
         let value_length = value.map_or(0, <[u8]>::len);
         let blob = consume(input, used, Some(used - value_length..used));
-        let limits = &self.node.config.limits;
+        let limits = self.node.limits();
         for (name, length, length_max) in
             [("key", key.len(), limits.key_max), ("value", value_length, limits.value_max)]
         {

@@ -25,11 +25,11 @@ impl Listeners {
     }
 
     pub(super) fn open(&mut self, all_cores_accept: bool, node: &Node, cx: &mut impl DhtContext) {
-        let replication = node.replication.as_ref();
-        let own_port = node.config.core_ports.get(node.shard.core.index()).copied();
+        let replication = node.config.replication.as_ref();
+        let own_port = node.config.network.core_ports.get(node.shard.core.index()).copied();
         let ports = [
-            (Port::Resp, node.config.resp),
-            (Port::FramedText, node.config.frame),
+            (Port::Resp, node.config.network.resp),
+            (Port::FramedText, node.config.network.frame),
             (Port::Core(StoreId(node.shard.core.0)), own_port),
             (Port::ClusterClient, replication.and_then(|config| config.cluster_client_port)),
             (Port::Sentinel, node.sentinel_port()),
@@ -41,7 +41,7 @@ impl Listeners {
                 if is_fixed { cx.listen(at) } else { cx.runtime_requests().listen_through_first_core(at) };
             self.0.push((listener, Listener::Clients(port, at)));
         }
-        self.0.extend(node.config.metrics.map(|at| (cx.listen(at), Listener::Metrics)));
+        self.0.extend(node.config.network.metrics.map(|at| (cx.listen(at), Listener::Metrics)));
         if let Some(config) = replication.filter(|_| node.shard.core == SEQUENCER) {
             self.0.push((cx.runtime_requests().listen_for_nodes(config.links), Listener::Links));
         }

@@ -63,7 +63,7 @@ impl Permissions<'_> {
         let name = credentials.user.unwrap_or(DEFAULT.as_bytes());
         let source = LoginSource::new(&session.info.address, name);
         if let Some(left) =
-            self.state.failed_logins.lockout(source, self.node.settings.failed_logins_max, cx.now())
+            self.state.failed_logins.lockout(source, self.node.config.settings.logins.failures_max, cx.now())
         {
             self.stats.counters.limited_logins += 1;
             let seconds = left.as_millis().div_ceil(1000);
@@ -140,7 +140,7 @@ impl Permissions<'_> {
             AclEvent::FailedLogin(source, password) => {
                 self.state.failed_logins.record_guess(source, password.0, cx.now())
             }
-            AclEvent::Log(entry) => self.state.log.add(entry, self.node.settings.acl_log_max as usize),
+            AclEvent::Log(entry) => self.state.log.add(entry, self.node.config.settings.logins.log_max as usize),
             AclEvent::DeniedInScript(conn, denial) => {
                 let client =
                     self.clients.get(conn).map(|session| session.describe(cx.now(), self.node.shard.core.0));
@@ -162,7 +162,7 @@ impl Permissions<'_> {
         self.stats.counters.denied[denial.reason as usize] += 1;
         let entry = AclLogEntry::new(denial, context, client, cx.wall_time().millis());
         if self.node.shard.core == LOG_CORE {
-            self.state.log.add(entry, self.node.settings.acl_log_max as usize);
+            self.state.log.add(entry, self.node.config.settings.logins.log_max as usize);
         } else {
             self.outbox.send_acl_event(LOG_CORE, AclEvent::Log(entry));
         }

@@ -17,7 +17,7 @@ use dht_data::commands::permissions::allows_on_all_keys;
 use dht_data::commands::server_command::Query;
 use dht_data::commands::table::{COMMANDS, id_of};
 use dht_data::commands::tracking::TrackingOptions;
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::protocol::errors::{Error, Result};
 use dht_data::protocol::reply::ReplyTo;
 use dht_data::sharding::request::ShardRequest;
@@ -178,7 +178,7 @@ impl Queries {
         node: &Node,
         cx: &mut impl DhtContext,
     ) -> Result {
-        node.replication.as_ref().ok_or(NOT_REPLICATED)?;
+        node.config.replication.as_ref().ok_or(NOT_REPLICATED)?;
         if engine.following.follows_primary() && matches!(request, ShardRequest::Start(_)) {
             return Err(
                 "ERR slots cannot move while the cluster follows a Redis server: send REPLICAOF NO ONE first"
@@ -252,7 +252,7 @@ impl Queries {
                 let users = &clients.users;
                 let shows_names = users.is_open()
                     && allows_on_all_keys(users.default_user(), &COMMANDS[SCAN], &[b"scan", b"0"])
-                    && config.resp.is_some();
+                    && config.network.resp.is_some();
                 Some(Finished::StatusPage(request, metrics_server::keys_as_json(results.keys, shows_names)))
             }
         }

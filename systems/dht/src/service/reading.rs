@@ -4,7 +4,7 @@
 //! is still dispatched and checked against the limits individually. When a client has too many outstanding requests or buffered replies,
 //! reading stops, and the runtime delivers the unread input again once the connection is resumed.
 
-use super::DhtCore;
+use super::Dht;
 use super::dispatch::Parsed;
 use super::prefetch::{PREFETCH_MIN, REQUEST_WORDS, locate};
 use crate::clients::session::Session;
@@ -31,7 +31,7 @@ struct ReadAhead {
     key: (Slot, Option<EntryLocation>),
 }
 
-impl DhtCore {
+impl Dht {
     /// Reads as many requests as have arrived and may be read.
     #[inline]
     pub(super) fn read_resp(

@@ -36,7 +36,7 @@ impl Sentinel {
         node: &Node,
         cx: &mut impl DhtContext,
     ) {
-        let (Some(state), Some(replication)) = (engine.role.replicated(), &node.replication) else {
+        let (Some(state), Some(replication)) = (engine.role.replicated(), &node.config.replication) else {
             return;
         };
         for (announcer, is_tls) in [(&mut self.plain, false), (&mut self.tls, true)] {
@@ -57,7 +57,7 @@ pub(super) fn execute(
     role: &Role,
     node: &Node,
 ) -> Result<Option<Query>> {
-    let (Some(state), Some(replication)) = (role.replicated(), &node.replication) else {
+    let (Some(state), Some(replication)) = (role.replicated(), &node.config.replication) else {
         unreachable!("only a replicated node has the command")
     };
     let discovery = Discovery {
@@ -96,7 +96,7 @@ pub(super) fn failover_query(to: Option<(&[u8], i64)>, role: &Role) -> Result<Qu
 /// Whether a request is allowed without authentication, which is the case for the few commands that Sentinel clients need. An
 /// unauthenticated client receives no messages other than Sentinel's events.
 pub(super) fn is_open(session: &Session, command: &Command, words: &[&[u8]], node: &Node) -> bool {
-    node.replication.is_some()
+    node.config.replication.is_some()
         && match command.name {
             "client|setinfo"
             | "client|setname"

@@ -55,7 +55,7 @@ pub(super) fn describe(
     node: &Node,
 ) -> Result {
     let Handler::Server(parse) = request.command.handler else { unreachable!("both are server commands") };
-    let ServerCommand::Query(Query::Info(sections)) = parse(request.args(&node.config.limits, None))? else {
+    let ServerCommand::Query(Query::Info(sections)) = parse(request.args(node.limits(), None))? else {
         return clients.reply_resp(session, |writer| {
             writer.array(2);
             writer.bulk(b"sentinel");

@@ -4,7 +4,7 @@ use super::dumps::Dumps;
 use super::queries::Asker;
 use super::submission::refuse;
 use super::{
-    DhtCore, acknowledgements, acl_commands, cluster_commands, following, pubsub, sentinel, transactions,
+    Dht, acknowledgements, acl_commands, cluster_commands, following, pubsub, sentinel, transactions,
 };
 use crate::clients::Port;
 use crate::clients::session::Session;
@@ -24,7 +24,7 @@ use dht_data::protocol::errors::{Result, shown};
 use dht_data::protocol::reply::write_field;
 use wire::resp::{Version, Writer};
 
-impl DhtCore {
+impl Dht {
     pub(super) fn execute_server_request(
         &mut self,
         session: &mut Session,
@@ -35,11 +35,11 @@ impl DhtCore {
             unreachable!("a container has been resolved")
         };
         session.info.note_command(request.command);
-        if self.node.replication.is_some() && self.gateway().execute_routing_command(session, request.command)
+        if self.node.config.replication.is_some() && self.gateway().execute_routing_command(session, request.command)
         {
             return;
         }
-        let limits = self.node.config.limits;
+        let limits = self.node.config.settings.limits;
         if let Err(error) =
             parse(request.args(&limits, None)).and_then(|command| self.carry_out(session, command, cx))
         {
@@ -50,7 +50,7 @@ impl DhtCore {
     }
 
     fn shut_down(&mut self, session: &mut Session, saves: Option<bool>, cx: &mut impl DhtContext) -> Result {
-        let terminate = self.node.config.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
+        let terminate = self.node.config.hooks.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
         session.awaits_exit = self.dumps.is_some();
         if saves == Some(true) {
             return self.save(session, SnapshotRequest::Shutdown, cx);
@@ -233,7 +233,7 @@ impl DhtCore {
             return Err(format!("ERR Syntax error in HELLO option '{}'", shown(word)).into());
         }
         // A replicated node allows HELLO before authentication, because Sentinel clients select RESP3 without a password.
-        if session.must_authenticate() && self.node.replication.is_none() {
+        if session.must_authenticate() && self.node.config.replication.is_none() {
             return Err(HELLO_NOAUTH.into());
         }
         if let Some(name) = hello.name {

@@ -2,10 +2,6 @@
 //!
 //! A value comes from the configuration, from a CONFIG SET that has changed only this node, or from the shard's
 //! [stored settings](dht_data::config::stored_settings). Each of these sources overrides those before it.
-//!
-//! A release without stored settings exits when it finds them in the log. The leader therefore stores the first setting only if every
-//! member is known to support them, and from then on admits only such nodes. A node whose admission is still uncommitted at that moment
-//! is not checked, and exits with a request to upgrade it.
 
 use super::node::Node;
 use super::submission::submit_shard_change;
@@ -13,16 +9,14 @@ use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
-use crate::membership::view::MemberView;
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
-use crate::node_config::{FullConfig, container_memory};
+use crate::config::{Config, container_memory};
 use dht_data::commands::row::Command;
 use dht_data::commands::table::id_of;
-use dht_data::config::Config;
+use dht_data::config::Durability;
 use dht_data::config::parameters::{self, ConfigChange};
 use dht_data::config::settings::Settings;
-use dht_data::config::stored_settings::{VALUE_MAX, Values, stored_name};
+use dht_data::config::stored_settings::{VALUE_MAX, stored_name};
 use dht_data::protocol::archive;
 use dht_data::protocol::errors::{Error, Result};
 use std::collections::BTreeSet;
@@ -38,7 +32,7 @@ const MIXED_SCOPES: Error = Error::new(
 /// The values that belong to this node.
 #[derive(Debug)]
 pub(super) struct NodeSettings {
-    configured: Values,
+    configured: Settings,
     /// The latest change of each parameter by a CONFIG SET that applied only to this node.
     changes: Vec<ConfigChange>,
     /// On core 0, describes each stored setting that differs from the configuration. These differences have been logged.
@@ -51,10 +45,10 @@ pub(super) struct NodeSettings {
 
 impl NodeSettings {
     /// After a restart in place, this function restores the changes that applied only to this node.
-    pub(super) fn new(config: &Config, settings: Settings, replication: Option<&Replication>) -> Self {
-        let restored = replication.and_then(|config| archive::decode(&config.restart_memory));
+    pub(super) fn new(config: &Config) -> Self {
+        let restored = config.replication.as_ref().and_then(|replication| archive::decode(&replication.restart_memory));
         Self {
-            configured: Values { limits: config.limits, settings, ..Values::default() },
+            configured: config.settings.clone(),
             changes: restored.unwrap_or_default(),
             overridden: Vec::new(),
             checked_memory_max: None,
@@ -63,9 +57,8 @@ impl NodeSettings {
     }
 
     /// Replaces the configured values, and discards the changes. The caller must then [`apply`](Self::apply) the values.
-    pub(super) fn reload(&mut self, config: FullConfig) {
-        self.configured.settings = config.settings;
-        self.configured.limits = config.base.limits;
+    pub(super) fn reload(&mut self, settings: Settings) {
+        self.configured = settings;
         self.changes.clear();
     }
 
@@ -97,12 +90,13 @@ impl NodeSettings {
         cx: &mut impl DhtContext,
     ) {
         let mut own = self.configured.clone().with(self.changes.iter().cloned());
-        node.config.limits.reload(&own.limits);
-        own.limits = node.config.limits;
-        own.settings.writes_before_reply |= node.settings.writes_before_reply;
-        let values = engine.configure(own);
-        node.copy_values(values);
-        if node.writes_before_reply() {
+        node.config.settings.limits.reload(&own.limits);
+        own.limits = *node.limits();
+        node.config.settings = engine.configure(own);
+        if self.changes.contains(&ConfigChange::WriteBeforeReply) {
+            node.config.durability = Durability::Write;
+        }
+        if node.config.durability == Durability::Write {
             engine.write_before_replies(cx);
         }
         let stored = engine.common.settings.clone();
@@ -111,12 +105,12 @@ impl NodeSettings {
             self.changes.retain(|own| !own.has_same_parameter(&change));
         }
         if let Some(replica) = engine.role.replica_mut() {
-            replica.set_options(&node.config, &node.settings, stored.as_deref(), node.acl.is_open());
+            replica.set_options(&node.config, stored.as_deref());
         }
-        clients.limits = node.config.limits;
+        clients.limits = node.config.settings.limits;
         clients.arm_idle_timer(cx);
         self.warn_of_container_memory(node);
-        if let Some(config) = node.replication.as_ref().filter(|_| node.shard.core == SEQUENCER) {
+        if let Some(config) = node.config.replication.as_ref().filter(|_| node.shard.core == SEQUENCER) {
             config.write_restart_memory.inspect(|write| write(&archive::encode(&self.changes)));
             self.warn_of_overridden_settings(engine, node);
         }
@@ -126,13 +120,9 @@ impl NodeSettings {
     /// surprise an operator who has just edited the configuration.
     fn warn_of_overridden_settings(&mut self, engine: &Engine, node: &Node) {
         let Some(stored) = &engine.common.settings else { return };
-        let Values { limits, settings, encoding } = &self.configured;
-        let config = Config { limits: *limits, ..Config::default() };
-        let configured = parameters::all(&config, settings, *encoding, "", &node.tls);
-        let overridden: Vec<String> =
-            parameters::all(&node.config, &node.settings, node.encoding, "", &node.tls)
+        let overridden: Vec<String> = node.parameters(&node.config.settings)
                 .into_iter()
-                .zip(configured)
+                .zip(node.parameters(&self.configured))
                 .filter(|((name, value), (_, own))| stored.contains(name) && value != own)
                 .map(|((name, value), (_, own))| format!("{name} is {value:?} instead of {own:?}"))
                 .collect();
@@ -146,8 +136,8 @@ impl NodeSettings {
     }
 
     fn warn_of_container_memory(&mut self, node: &Node) {
-        let memory_max = node.config.limits.memory_max;
-        if let Some(container_bytes) = node.host.container_bytes
+        let memory_max = node.limits().memory_max;
+        if let Some(container_bytes) = node.config.host.container_bytes
             && node.shard.core == SEQUENCER
             && self.checked_memory_max.replace(memory_max) != Some(memory_max)
             && let Some(warning) =
@@ -159,17 +149,9 @@ impl NodeSettings {
 }
 
 /// Whether a request is a CONFIG SET that the leader must execute.
-pub(super) fn configures_shard(command: &Command, words: &[&[u8]], engine: &Engine) -> bool {
+pub(super) fn configures_shard(command: &Command, words: &[&[u8]]) -> bool {
     command.name == "config|set"
         && words[2..].iter().step_by(2).any(|name| stored_name(name).is_some())
-        && member_with_support(Some(false), engine).is_none()
-}
-
-/// Finds a member by its `MemberView::stores_settings`. Once the shard has stored settings, every member must support them, so the
-/// result is `None`.
-pub(super) fn member_with_support(support: Option<bool>, engine: &Engine) -> Option<&MemberView> {
-    let view = engine.role.optional_view().filter(|_| engine.common.settings.is_none())?;
-    view.members.iter().find(|member| member.stores_settings == support)
 }
 
 pub(super) fn store(
@@ -182,18 +164,9 @@ pub(super) fn store(
     if changes.iter().any(ConfigChange::stays_with_node) {
         return Err(MIXED_SCOPES);
     }
-    if let Some(MemberView { node, endpoint, .. }) = member_with_support(None, engine) {
-        return Err(format!(
-            "ERR node {node} at {endpoint} has been unreachable since the leader started, and may run a version without stored \
-             settings: start that node, or remove it with `dht cluster remove`"
-        )
-        .into());
-    }
-    let values =
-        Values { limits: node.config.limits, settings: node.settings.clone(), encoding: node.encoding }
-            .with(changes);
+    let settings = node.config.settings.clone().with(changes);
     // The client may have named only some classes of clients, but the stored value must not depend on a node's configuration.
-    let output_limits = values.limits.output.to_string();
+    let output_limits = settings.limits.output.to_string();
     let mut request: Vec<&[u8]> = vec![b""];
     for [name, value] in words.as_chunks::<2>().0 {
         let Some(name) = stored_name(name) else { continue };
@@ -205,7 +178,7 @@ pub(super) fn store(
     }
     // The remaining commands of an EXEC run before the settings are stored, but must see the new values. `refresh_settings` restores
     // the values in effect afterwards.
-    node.copy_values(values);
+    node.config.settings = settings;
     engine.settings.has_changed = true;
     let reply_to = session.reserve_reply();
     submit_shard_change(session, STORE_SETTINGS, &request, reply_to, engine, node.shard);

@@ -6,7 +6,7 @@ use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, RequestOutcome, ToSequencer};
 use crate::stats::info::SnapshotInfo;
 use dht_data::commands::server_command::SnapshotRequest;
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::protocol::errors::{Result, StorageError};
 use dht_data::protocol::reply::ReplyTo;
 use machine::id::Key;
@@ -122,7 +122,7 @@ impl SnapshotRequests {
                 (Some(RequestOutcome::Started), SnapshotRequest::Shutdown, None) => {
                     self.waiters.remove(key);
                     clients.shutdown_requested_late(reply_to, cx);
-                    config.terminate.inspect(|terminate| terminate());
+                    config.hooks.terminate.inspect(|terminate| terminate());
                 }
                 (Some(RequestOutcome::Started), ..) => {
                     self.waiters.remove(key);

@@ -234,7 +234,7 @@ mod tests {
     use dht_data::commands::request::{Request, RequestTracking};
     use dht_data::commands::row::ProgramName;
     use dht_data::commands::table;
-    use dht_data::config::Config;
+    use crate::config::Config;
     use dht_data::protocol::buffer::Buffer;
     use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
     use machine::{ConnId, NodeId, Ticket};

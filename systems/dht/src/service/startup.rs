@@ -19,65 +19,40 @@ use super::snapshots::SnapshotRequests;
 use super::spreading::Spreading;
 use super::tracking::TrackerState;
 use super::transfers::Transfers;
-use super::{DhtCore, acl_commands};
+use super::{Dht, acl_commands};
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
 use crate::cluster::node_connections::NodeConnections;
 use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
-use crate::node_config::FullConfig;
+use crate::config::Config;
 use crate::stats::metrics_server;
 use dht_data::commands::names::CommandNames;
 use dht_data::config::Durability;
-use dht_data::config::access_control::AccessControl;
-use dht_data::config::encoding_parameters::EncodingParameters;
-use dht_data::config::settings::Settings;
 use machine::{Instant, Seed, ShardInfo};
 use std::sync::Arc;
 
-impl DhtCore {
-    pub(super) fn new(full: FullConfig, shard: ShardInfo, seed: Seed) -> Self {
-        let FullConfig { base: mut config, settings, tls, mut replication, .. } = full;
+impl Dht {
+    pub(super) fn new(mut config: Config, shard: ShardInfo, seed: Seed) -> Self {
         if !config.nodes.is_empty() {
-            config.limits.databases = 1;
+            config.settings.limits.databases = 1;
         }
-        let mut acl = AccessControl::new(&config.users);
-        let mut engine = Engine::new(&config, shard, seed);
-        engine.configure_users(acl.users.clone(), false);
-        if settings.writes_before_reply && config.durability == Durability::Batch {
-            // A request may arrive before the sequencer's first message.
-            engine.data.hold_replies();
+        if let Some(replication) = &mut config.replication {
+            replication.tls_address = config.network.tls.announced.clone();
         }
-        engine.data.stores.replay_time = full.host.started_at;
-        engine.settings.small_bytes_max = full.small_bytes_max;
-        engine.stats.slow_request.renamed = full.renamed_commands.clone();
-        engine.names = Arc::new(CommandNames::new(full.renamed_commands));
-        if let Some(configured) = full.acl {
-            acl = configured;
-            engine.configure_users(acl.users.clone(), acl.file.is_some());
-        }
-        if let Some(replication) = &mut replication {
-            engine.enable_replication(replication);
-            replication.tls_address = tls.announced.clone();
-            replication.exit_report = full.exit_report.clone();
-        }
-        engine.following.exit_report = full.exit_report;
-        engine.following.configure_primary(settings.replica_of.primary.as_ref());
-        let mut nodes = NodeConnections::new(&config);
-        nodes.set_tls(&config, &tls);
-        let mut metrics_server = metrics_server::new(&config.host_names);
-        metrics_server.set_tokens(full.page_tokens);
+        let mut metrics_server = metrics_server::new(&config.network.host_names);
+        metrics_server.set_tokens(config.page_tokens.clone());
         Self {
             clients: Clients::new(shard, &config),
-            engine,
-            node_settings: NodeSettings::new(&config, settings, replication.as_ref()),
+            engine: configured_engine(&config, shard, seed),
+            node_settings: NodeSettings::new(&config),
             listeners: Listeners::default(),
             permissions: PermissionState::default(),
             routing: GatewayState::default(),
             opening_pipes: OpeningPipes::default(),
             sentinel: Sentinel::default(),
-            nodes,
+            nodes: NodeConnections::new(&config),
             activity: Activity::Busy,
             queries: Queries::default(),
             scripts: ScriptBatch::default(),
@@ -86,37 +61,24 @@ impl DhtCore {
             broadcaster: Broadcaster::default(),
             trackers: TrackerState::default(),
             snapshots: SnapshotRequests::default(),
-            dumps: full.dumps.clone().map(|settings| Box::new(Dumps::new(settings, shard.core))),
-            dump_scheduler: full
-                .dumps
+            dumps: config.dumps.clone().map(|settings| Box::new(Dumps::new(settings, shard.core))),
+            dump_scheduler: config.dumps.clone()
                 .filter(|_| shard.core == SEQUENCER)
                 .map(|settings| Box::new(Scheduler::new(settings, &config, shard.cores))),
-            exports: Exports::new(config.warn),
+            exports: Exports::new(config.hooks.warn),
             metrics_server,
             shutdown: Shutdown::Running { saves: true },
-            spreading: Spreading::new(full.spread, shard, seed),
+            spreading: Spreading::new(config.spread, shard, seed),
             transfers: Transfers::new(shard),
-            checks_invariants: full.checks_invariants,
-            node: Node {
-                shard,
-                config,
-                settings: Settings::default(),
-                encoding: EncodingParameters::default(),
-                replication,
-                acl,
-                tls,
-                host: Arc::new(full.host),
-                unix_socket: Box::default(),
-                started_at: Instant::ZERO,
-            },
+            node: Node { shard, config, unix_socket: Box::default(), started_at: Instant::ZERO },
         }
     }
 
     /// Begins to serve, once the recovery has ended.
-    pub(super) fn on_ready(&mut self, cx: &mut impl DhtContext) {
+    pub(super) fn begin_serving(&mut self, cx: &mut impl DhtContext) {
         self.node.started_at = cx.now();
         self.snapshots.status.set_last(cx.wall_time());
-        self.engine.start(&self.node.config, self.node.replication.as_ref(), cx);
+        self.engine.start(&self.node.config, cx);
         self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
         self.refresh_users(cx);
         acl_commands::warn_of_overridden_users(&self.engine, &self.node);
@@ -125,4 +87,23 @@ impl DhtCore {
         self.listeners.open(self.spreading.all_cores_accept(&self.engine), &self.node, cx);
         self.spreading.begin(&mut self.engine, cx);
     }
+}
+
+fn configured_engine(config: &Config, shard: ShardInfo, seed: Seed) -> Engine {
+    let mut engine = Engine::new(config, shard, seed);
+    engine.configure_users(config.acl.users.clone(), config.acl.file.is_some());
+    if config.durability == Durability::Write {
+        // A request may arrive before the sequencer's first message.
+        engine.data.hold_replies();
+    }
+    engine.data.stores.replay_time = config.host.started_at;
+    engine.settings.small_bytes_max = config.testing.small_bytes_max;
+    engine.stats.slow_request.renamed = config.renamed_commands.clone();
+    engine.names = Arc::new(CommandNames::new(config.renamed_commands.clone()));
+    if let Some(replication) = &config.replication {
+        engine.enable_replication(replication);
+    }
+    engine.following.exit_report = config.hooks.exit_report.clone();
+    engine.following.configure_primary(config.settings.replica_of.primary.as_ref());
+    engine
 }

@@ -90,7 +90,7 @@ pub(super) fn enqueue(
     multi.queued.count += 1;
     multi.queued.flags |= command.flags;
     if let (SELECT, Handler::Server(parse)) = (command.id.into(), command.handler)
-        && let Ok(ServerCommand::Select(database)) = parse(request.args(&node.config.limits, None))
+        && let Ok(ServerCommand::Select(database)) = parse(request.args(node.limits(), None))
     {
         multi.database = database;
     }

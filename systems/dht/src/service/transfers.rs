@@ -116,7 +116,7 @@ impl Transfers {
             session.dismiss_pipe();
         }
         // On a replicated node, the client may have logged in against outdated users, and have missed their update on its way.
-        clients.on_arrival(session, has_valid_password && node.replication.is_some(), cx);
+        clients.on_arrival(session, has_valid_password && node.config.replication.is_some(), cx);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
-use crate::node_config::Host;
+use crate::config::Host;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::stats::fields::{hexadecimal, human, line};
 use crate::stats::histogram::Histogram;
@@ -12,7 +12,6 @@ use dht_data::acl::denial::Reason;
 use dht_data::commands::row::INTERNAL;
 use dht_data::commands::server_command::InfoSections;
 use dht_data::commands::table::COMMANDS;
-use dht_data::config::eviction_policy::PolicyChoice;
 use dht_data::config::{Durability, Limits, REDIS_VERSION};
 use dht_data::keyspace::store::StoreId;
 use machine::Instant;
@@ -26,9 +25,7 @@ const USUAL_BYTES_MAX: usize = 8192;
 /// The process-wide values that INFO shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
-    pub(crate) pid: u32,
     pub(crate) host: Arc<Host>,
-    pub(crate) policy: PolicyChoice,
     /// The RESP port; 0 for none.
     pub(crate) port: u16,
     pub(crate) tls_port: Option<u16>,
@@ -37,7 +34,6 @@ pub(crate) struct ServerInfo {
     pub(crate) limits: Limits,
     pub(crate) cores: u16,
     pub(crate) durability: Durability,
-    pub(crate) writes_before_reply: bool,
     pub(crate) snapshots: SnapshotInfo,
     pub(crate) dumps: Option<SnapshotInfo>,
     /// The store at whose port the client is connected, if any.
@@ -144,7 +140,7 @@ fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "redis_mode", if info.is_sentinel { "sentinel" } else { mode });
     line(text, "os", &info.host.os);
     line(text, "arch_bits", usize::BITS);
-    line(text, "process_id", info.pid);
+    line(text, "process_id", info.host.pid);
     line(text, "run_id", hexadecimal(&info.host.run_id));
     line(text, "tcp_port", info.port);
     if let Some(port) = info.tls_port {
@@ -191,7 +187,7 @@ fn memory_lines(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "maxmemory", memory_max);
     line(text, "maxmemory_human", human(memory_max));
     line(text, "maxmemory_per_core", memory_max / u64::from(info.cores.max(1)));
-    line(text, "maxmemory_policy", info.policy.name());
+    line(text, "maxmemory_policy", info.limits.policy.name());
     line(text, "mem_allocator", "mimalloc");
     line(text, "lazyfree_pending_objects", sum(cores, |stats| stats.garbage));
     line(text, "lazyfreed_objects", sum(cores, |stats| stats.flushed));
@@ -239,7 +235,7 @@ fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "aof_current_size", sum(cores, |stats| stats.log_bytes));
     let is_refused = cores.iter().any(|stats| stats.is_log_refused);
     line(text, "aof_last_write_status", if is_refused { "err" } else { "ok" });
-    line(text, "durability", if info.writes_before_reply { "write" } else { info.durability.name() });
+    line(text, "durability", info.durability.name());
     let syncs = info.runtime.as_ref().map(|runtime| runtime.syncs).unwrap_or_default();
     line(text, "log_syncs", syncs.count);
     line(text, "log_slow_syncs", syncs.slow);

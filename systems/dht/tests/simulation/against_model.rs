@@ -81,7 +81,7 @@ fn simulation(seed: u64, faults: Faults, broken: BrokenGuarantees) -> Simulation
     let mut setup = node_setup(config).cores(1 + draw.below(8) as u16).faults(faults).lies(broken);
     setup.limits.output_high = draw.between(200, 100_000) as usize;
     setup.limits.output_low = setup.limits.output_high / 4;
-    setup.config.base.limits.output.normal.hard = draw.between(0, 10_000);
+    setup.config.settings.limits.output.normal.hard = draw.between(0, 10_000);
     Simulation::new(seed, setup)
 }
 

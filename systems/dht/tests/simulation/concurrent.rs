@@ -6,7 +6,7 @@ use crate::model::{HOUR_MS, Model};
 use crate::resp::{Connection, Reply, Request};
 use crate::workload::Workload;
 use crate::{Dht, NODE};
-use dht::{Durability, FullConfig};
+use dht::{Durability, Config};
 use machine::{Instant, Seed};
 use sim::{Setup, Simulation};
 use std::collections::VecDeque;
@@ -79,9 +79,9 @@ struct Client {
 }
 
 impl Run {
-    pub(crate) fn new(seed: u64, setup: Setup<FullConfig>, disturbances: Disturbances) -> Self {
+    pub(crate) fn new(seed: u64, setup: Setup<Config>, disturbances: Disturbances) -> Self {
         let holds_replies =
-            setup.config.base.durability == Durability::Sync || setup.config.settings.writes_before_reply;
+            matches!(setup.config.durability, Durability::Write | Durability::Sync);
         let simulation = Simulation::new(seed, setup);
         let now_ms = crate::wall_ms(&simulation);
         Self {

@@ -4,7 +4,7 @@
 use crate::concurrent::{Disturbances, Run};
 use crate::history::{OPERATIONS_MAX, Required};
 use crate::{NODE, crash, durable_config, fails, racing_setup, recovered_crossings};
-use dht::{Durability, FullConfig};
+use dht::{Durability, Config};
 use sim::{BrokenGuarantees, Counts, Faults, Setup, for_seeds};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ enum Promise {
     EverythingAfterKill,
 }
 
-fn setup(seed: u64, durability: Durability) -> Setup<FullConfig> {
+fn setup(seed: u64, durability: Durability) -> Setup<Config> {
     racing_setup(seed, durable_config(seed, durability))
 }
 
@@ -33,11 +33,11 @@ fn disturbances(seed: u64) -> Disturbances {
     Disturbances { clock_jump, disconnect: 5, snapshot: 30, pause: 60, full_disk: 0 }
 }
 
-fn run(seed: u64, setup: Setup<FullConfig>, promise: Promise) -> Run {
+fn run(seed: u64, setup: Setup<Config>, promise: Promise) -> Run {
     run_with(seed, setup, promise, disturbances(seed))
 }
 
-fn run_with(seed: u64, setup: Setup<FullConfig>, promise: Promise, disturbances: Disturbances) -> Run {
+fn run_with(seed: u64, setup: Setup<Config>, promise: Promise, disturbances: Disturbances) -> Run {
     crash_repeatedly(Run::new(seed, setup, disturbances), promise)
 }
 
@@ -82,8 +82,7 @@ fn sync_keeps_every_write_that_was_acknowledged_or_read() {
 #[test]
 fn write_keeps_everything_after_a_kill_and_a_prefix_after_a_power_cut() {
     let write = |seed| {
-        let mut setup = setup(seed, Durability::Batch);
-        setup.config.settings.writes_before_reply = true;
+        let mut setup = setup(seed, Durability::Write);
         setup
     };
     for_seeds(16, |seed| {

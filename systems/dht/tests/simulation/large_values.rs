@@ -32,7 +32,7 @@ fn moving_a_large_value_logs_only_its_keys() {
     ];
     let base = Config { durability: Durability::Sync, has_data: true, ..config(Limits::default()) };
     let mut setup = node_setup(base).all_logs().cores(3);
-    setup.config.small_bytes_max = None;
+    setup.config.testing.small_bytes_max = None;
     let simulation = &mut Simulation::new(1, setup);
     for (command, key, words) in additions {
         let template = format!("{command} {key} {words}{}", "x".repeat(4000));

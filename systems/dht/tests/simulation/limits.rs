@@ -2,7 +2,7 @@
 
 use crate::{Dht, NODE, ask, check, config_with_frames, node_setup};
 use dht::auth::Users;
-use dht::{Config, EvictionPolicy, Limits};
+use dht::{AccessControl, Config, EvictionPolicy, Limits};
 use sim::{Client, Simulation};
 use std::time::Duration;
 
@@ -297,7 +297,8 @@ fn client_kill_closes_clients_of_all_cores() {
 fn simulation_with_users() -> Simulation<Dht> {
     let core_ports = (0..2).map(|core| ([127, 0, 0, 1], 7000 + core).into()).collect();
     let users = Users::read("sesame\nalice:wonder\n").expect("valid users");
-    let config = Config { core_ports, users, ..config_with_frames(Limits::default()) };
+    let mut config = Config { acl: AccessControl::new(&users), ..config_with_frames(Limits::default()) };
+config.network.core_ports = core_ports;
     Simulation::new(7, node_setup(config).cores(2))
 }
 

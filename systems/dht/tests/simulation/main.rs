@@ -43,7 +43,7 @@ mod waitaof;
 mod waiters;
 mod workload;
 
-use dht::{Config, DhtWithSettings as Dht, Durability, FullConfig, Limits, Settings, Spread};
+use dht::{Config, Dht, Durability, Limits, Network, Settings, Spread};
 use machine::{CoreId, NodeId, Seed};
 use sim::{Client, Faults, Setup, Simulation};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -53,12 +53,15 @@ const NODE: NodeId = NodeId(0);
 
 /// Returns the configuration of a node that serves RESP.
 fn config(limits: Limits) -> Config {
-    Config { resp: Some(([127, 0, 0, 1], 6379).into()), limits, ..Config::default() }
+    Config {
+ network: Network { resp: Some(([127, 0, 0, 1], 6379).into()), ..Network::default() }, settings: Settings { limits, ..Settings::default() }, ..Config::default() }
 }
 
 /// Like [`config`], with framed text on the second listener.
 fn config_with_frames(limits: Limits) -> Config {
-    Config { frame: Some(([127, 0, 0, 1], 5050).into()), ..config(limits) }
+    let mut config = config(limits);
+config.network.frame = Some(([127, 0, 0, 1], 5050).into());
+config
 }
 
 /// A node with a data directory. For half of the seeds, snapshots start automatically and often.
@@ -69,30 +72,29 @@ fn durable_config(seed: u64, durability: Durability) -> Config {
 
 /// Returns the configuration of a node that checks its invariants, and that changes its arrangement at random moments while it has work.
 /// The seed chooses between changes during most requests and rare changes.
-fn restless(seed: u64, config: Config) -> FullConfig {
-    let mut config = FullConfig::new(config, Settings::default());
+fn restless(seed: u64, mut config: Config) -> Config {
     let micros = [1000, 200, 5000, 50_000][Seed::new(seed).stream("spread").below(4) as usize];
     config.spread = Spread::Random(Duration::from_micros(micros));
-    config.checks_invariants = true;
-    config.small_bytes_max = [Some(60), Some(0), None][(seed % 3) as usize];
+    config.testing.checks_invariants = true;
+    config.testing.small_bytes_max = [Some(60), Some(0), None][(seed % 3) as usize];
     config
 }
 
 /// A [`restless`] node.
-fn node_setup(config: Config) -> Setup<FullConfig> {
+fn node_setup(config: Config) -> Setup<Config> {
     let mut config = restless(0, config);
     config.spread = Spread::Random(Duration::from_millis(2));
     Setup::new(config)
 }
 
 /// Keeps a node spread, for tests of the work between cores.
-fn always_spread(mut setup: Setup<FullConfig>) -> Setup<FullConfig> {
+fn always_spread(mut setup: Setup<Config>) -> Setup<Config> {
     setup.config.spread = Spread::Always;
     setup
 }
 
 /// A node with 1 to 8 cores. For most seeds the network is faster than the cores, so that requests race inside the node.
-fn racing_setup(seed: u64, config: Config) -> Setup<FullConfig> {
+fn racing_setup(seed: u64, config: Config) -> Setup<Config> {
     let racing = Faults {
         delay: (Duration::from_micros(1), Duration::from_micros(20)),
         stall: 0,

@@ -5,7 +5,7 @@
 
 use crate::resp::{Connection, Reply, Request};
 use crate::{NODE, config};
-use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Settings, Spread, Standing};
+use dht::{Config, Dht, Durability, Limits, Replication, Spread, Standing};
 use machine::{Address, CoreId, NodeId};
 use sim::{Setup, Simulation};
 use std::time::Duration;
@@ -21,16 +21,13 @@ const LINES_PER_MESSAGE: f64 = 6.0;
 
 /// A node, or the leader of a cluster, with as many clients as cores.
 struct Node {
-    sim: Simulation<DhtWithSettings>,
+    sim: Simulation<Dht>,
     clients: Vec<Connection>,
 }
 
-fn node_config(durability: Durability, spread: Spread) -> FullConfig {
+fn node_config(durability: Durability, spread: Spread) -> Config {
     let has_data = durability != Durability::Memory;
-    let mut config =
-        FullConfig::new(Config { durability, has_data, ..config(Limits::default()) }, Settings::default());
-    config.spread = spread;
-    config
+    Config { durability, has_data, spread, ..config(Limits::default()) }
 }
 
 impl Node {
@@ -42,8 +39,8 @@ impl Node {
     }
 
     fn replicated(cores: u16, spread: Spread) -> Self {
-        let setup = Setup::new(FullConfig::default()).all_logs().nodes(3).cores(cores);
-        let mut sim = Simulation::<DhtWithSettings>::stopped(0, setup);
+        let setup = Setup::new(Config::default()).all_logs().nodes(3).cores(cores);
+        let mut sim = Simulation::<Dht>::stopped(0, setup);
         for node in 0..3 {
             let key = Key::new(b"the key of the cluster").unwrap();
             let mut replication = Replication::new(key, [node + 1; 32], ([0, 0, 0, 0], LINK_PORT).into());
@@ -62,13 +59,13 @@ impl Node {
         Self::connect(sim, cores)
     }
 
-    fn connect(mut sim: Simulation<DhtWithSettings>, cores: u16) -> Self {
+    fn connect(mut sim: Simulation<Dht>, cores: u16) -> Self {
         let clients = (0..cores).map(|_| Connection::open(&mut sim)).collect();
         sim.run_for(Duration::from_secs(2));
         Self { sim, clients }
     }
 
-    fn client(&mut self, number: usize) -> (&mut Connection, &mut Simulation<DhtWithSettings>) {
+    fn client(&mut self, number: usize) -> (&mut Connection, &mut Simulation<Dht>) {
         let index = number % self.clients.len();
         (&mut self.clients[index], &mut self.sim)
     }

@@ -5,9 +5,9 @@
 //! number, so a misplaced reply is detected. A request that failed, or whose client lost its connection, may have been
 //! executed, or may still be executed later. The outcome of every other request is known.
 
-use crate::{Dht, ask_for_a_second as ask, check, node_setup};
+use crate::{Dht, ask_for_a_second as ask, check, config, node_setup};
 use dht::nodes::{Node, fingerprint, placement};
-use dht::{Config, FullConfig, Limits};
+use dht::{Config, Limits, Network};
 use machine::{NodeId, Rng};
 use sim::{BrokenGuarantees, Client, Counts, Faults, Setup, Simulation, for_seeds};
 use state::Slot;
@@ -31,13 +31,11 @@ fn nodes(count: u16, cores: u16) -> Vec<Node> {
     (0..count).map(|id| Node { frame: at(id, FRAME), resp: Some(at(id, RESP)), cores }).collect()
 }
 
-fn setup(count: u16, cores: u16) -> Setup<FullConfig> {
+fn setup(count: u16, cores: u16) -> Setup<Config> {
     let config = Config {
-        resp: Some(([0, 0, 0, 0], RESP).into()),
-        frame: Some(([0, 0, 0, 0], FRAME).into()),
+        network: Network { resp: Some(([0, 0, 0, 0], RESP).into()), frame: Some(([0, 0, 0, 0], FRAME).into()), ..Network::default() },
         nodes: nodes(count, cores),
-        limits: Limits { pending_max: 20, ..Limits::default() },
-        ..Config::default()
+        ..config(Limits { pending_max: 20, ..Limits::default() })
     };
     node_setup(config).nodes(count).cores(cores)
 }

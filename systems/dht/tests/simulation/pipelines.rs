@@ -135,7 +135,7 @@ fn a_read_sees_the_earlier_writes_of_a_pipeline() {
 
 /// One client writes ascending numbers, each to all keys at once. Another reads the keys in a pipeline, and checks that the numbers never
 /// decrease.
-fn run_pipelined_reads(seed: u64, setup: sim::Setup<dht::FullConfig>, keys: [&str; 4]) {
+fn run_pipelined_reads(seed: u64, setup: sim::Setup<dht::Config>, keys: [&str; 4]) {
     let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
     let [writer, mut reader] = [(); 2].map(|()| Connection::open(&mut simulation));
     let write =

@@ -94,7 +94,7 @@ fn send_pipelines(simulation: &mut Simulation<Dht>, workload: &mut Workload) {
 /// Restarts the node without a memory limit, so that nothing is evicted before the recovered data are read.
 fn restart_unlimited(simulation: &mut Simulation<Dht>, config: &Config) {
     let mut config = config.clone();
-    config.limits.memory_max = 0;
+    config.settings.limits.memory_max = 0;
     simulation.reload(crate::restless(simulation.seed(), config));
     simulation.restart(NODE);
 }
@@ -112,8 +112,8 @@ fn replaying_the_log_restores_the_live_data() {
         let mut config = durable_config(seed, durability(seed));
         let mut rng = Seed::new(seed).stream("requests");
         if rng.below(2) == 0 {
-            config.limits.memory_max = rng.between(100 << 10, 300 << 10);
-            config.limits.policy = *rng.pick(&EvictionPolicy::ALL).expect("there are policies");
+            config.settings.limits.memory_max = rng.between(100 << 10, 300 << 10);
+            config.settings.limits.policy = *rng.pick(&EvictionPolicy::ALL).expect("there are policies");
         }
         let mut simulation = Simulation::new(seed, racing_setup(seed, config.clone()));
         let keys_per_type = rng.between(2, 20);
@@ -158,8 +158,8 @@ fn a_crash_keeps_a_prefix_of_the_evictions() {
     let mut evictions = 0;
     for_seeds(12, |seed| {
         let mut config = durable_config(seed, durability(seed));
-        config.limits.memory_max = 300 << 10;
-        config.limits.policy = EvictionPolicy::VolatileRandom;
+        config.settings.limits.memory_max = 300 << 10;
+        config.settings.limits.policy = EvictionPolicy::VolatileRandom;
         let mut simulation = Simulation::new(seed, racing_setup(seed, config.clone()));
         let mut connection = Connection::open(&mut simulation);
         let mut lists = vec![BTreeSet::new()];

@@ -2,7 +2,7 @@
 //! too long for a core, or fails because it exceeds a limit or panics.
 
 use crate::{Dht, check, config, racing_setup};
-use dht::{Config, Limits};
+use dht::Limits;
 use sim::Simulation;
 
 fn start(limits: Limits) -> Simulation<Dht> {
@@ -27,7 +27,8 @@ fn a_restarted_function_does_not_see_the_variables_of_its_first_attempt() {
 #[test]
 fn a_panic_fails_and_rolls_back_only_its_script() {
     let warn = |sentence: &str| assert!(!sentence.contains("a script logs"), "broken logger");
-    let config = Config { warn: Some(warn), ..config(Limits::default()) };
+    let mut config = config(Limits::default());
+config.hooks.warn = Some(warn);
     let mut simulation = Simulation::<Dht>::new(1, racing_setup(1, config));
     let client = simulation.client();
     let body = "redis.call('APPEND', 'key', 'lost') pcall(redis.log, redis.LOG_WARNING, 'text')";

@@ -4,12 +4,12 @@ use crate::claims::Paths;
 use crate::concurrent::{Disturbances, Run, SETTLING_TIME};
 use crate::history::OPERATIONS_MAX;
 use crate::{always_spread, config, fails, racing_setup};
-use dht::{Config, Durability, FullConfig, Limits};
+use dht::{Config, Durability, Limits};
 use sim::{BrokenGuarantees, Counts, Setup, for_seeds};
 
 const ROUNDS: usize = 2;
 
-fn run(seed: u64, setup: Setup<FullConfig>, disturbances: Disturbances) -> Run {
+fn run(seed: u64, setup: Setup<Config>, disturbances: Disturbances) -> Run {
     check_rounds(Run::new(seed, setup, disturbances))
 }
 
@@ -25,7 +25,7 @@ fn check_rounds(mut run: Run) -> Run {
     run
 }
 
-fn setup(seed: u64) -> Setup<FullConfig> {
+fn setup(seed: u64) -> Setup<Config> {
     let durability = [Durability::Memory, Durability::Batch, Durability::Sync][(seed % 3) as usize];
     let has_data = durability != Durability::Memory;
     racing_setup(seed, Config { durability, has_data, ..config(Limits::default()) })

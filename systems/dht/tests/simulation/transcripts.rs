@@ -2,7 +2,7 @@
 //! the same files against a real process.
 
 use crate::{Dht, NODE, config_with_frames, node_setup};
-use dht::{Config, Limits};
+use dht::Limits;
 use sim::transcript::{Transcript, run_world};
 use sim::{Faults, Simulation, for_seeds};
 
@@ -10,7 +10,8 @@ fn check(name: &str, text: &str) {
     let transcript = Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"));
     for_seeds(20, |seed| {
         let metrics = Some(([127, 0, 0, 1], 9121).into());
-        let config = Config { metrics, ..config_with_frames(Limits::default()) };
+        let mut config = config_with_frames(Limits::default());
+config.network.metrics = metrics;
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
         let setup = node_setup(config).cores(1 + (seed % 4) as u16).faults(faults);
         let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);

@@ -4,7 +4,7 @@
 use crate::concurrent::SETTLING_TIME;
 use crate::resp::{Bytes, Connection, Reply, Request};
 use crate::{Dht, ask, check, config, racing_setup};
-use dht::{Config, Durability, FullConfig, Limits, Spread};
+use dht::{Config, Durability, Limits, Spread};
 use sim::{Setup, Simulation, for_seeds};
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ const WRITES: &[&[&str]] = &[
     ],
 ];
 
-fn setup(seed: u64) -> Setup<FullConfig> {
+fn setup(seed: u64) -> Setup<Config> {
     let durability = [Durability::Memory, Durability::Batch, Durability::Sync][(seed % 3) as usize];
     let config =
         Config { durability, has_data: durability != Durability::Memory, ..config(Limits::default()) };

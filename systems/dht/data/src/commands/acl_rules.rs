@@ -6,7 +6,7 @@ use crate::commands::describe::CATEGORIES;
 use crate::commands::row::INTERNAL;
 use crate::commands::table::{self, COMMANDS};
 use crate::config::access_control::AccessControl;
-use crate::config::settings::Settings;
+use crate::config::settings::LoginSettings;
 
 /// The commands and categories of Redis 8.8 and Valkey 9.1 that this server lacks. Rules may still refer to them, so that ACL files that
 /// were written for Redis can be loaded.
@@ -57,7 +57,7 @@ impl AccessControl {
     ///
     /// # Errors
     /// Returns a message if the name or a rule is invalid. The message never contains a password.
-    pub fn define(&mut self, name: &str, rules: &[&str], settings: &Settings) -> Result<(), String> {
+    pub fn define(&mut self, name: &str, rules: &[&str], settings: LoginSettings) -> Result<(), String> {
         let rules: Vec<&[u8]> = rules.iter().map(|rule| rule.as_bytes()).collect();
         let context = rule_context(settings.grants_all_channels);
         self.users.insert(file::parse_user(name.as_bytes(), &rules, context)?.into());
@@ -69,7 +69,7 @@ impl AccessControl {
     /// # Errors
     /// If a line is invalid, no user is changed, and a message about the first such line is returned. The message never contains a
     /// password.
-    pub fn define_all(&mut self, text: &str, settings: &Settings) -> Result<(), String> {
+    pub fn define_all(&mut self, text: &str, settings: LoginSettings) -> Result<(), String> {
         let users = file::parse(text.as_bytes(), rule_context(settings.grants_all_channels))?;
         users.into_iter().for_each(|user| self.users.insert(user.into()));
         Ok(())

@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// A node's initial users, plus the file access and the source of random bytes that the ACL commands need.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AccessControl {
-    #[doc(hidden)]
+    /// The users with their permissions.
     pub users: UserTable,
+    /// The line `user:password` with which this node logs in to the other static nodes.
+    pub node_login: Option<Vec<u8>>,
     /// The file of ACL LOAD and ACL SAVE. Without it, those commands fail.
     pub file: Option<AclFile>,
     /// Returns cryptographically secure random bytes, or `None` if they are unavailable. ACL GENPASS fails if the function returns `None`.
@@ -20,11 +21,18 @@ pub struct AccessControl {
     pub random: fn() -> Option<[u8; 512]>,
 }
 
+impl Default for AccessControl {
+    /// Requires no authentication.
+    fn default() -> Self {
+        Self::new(&Users::default())
+    }
+}
+
 impl AccessControl {
     /// Starts with the given users, who have full access.
     #[must_use]
     pub fn new(users: &Users) -> Self {
-        Self { users: users.table(), file: None, random: || None }
+        Self { users: users.table(), node_login: users.first_line(), file: None, random: || None }
     }
 
     /// Returns whether clients are logged in as the default user without a password.
@@ -51,9 +59,9 @@ impl AccessControl {
 /// An ACL file, with the functions that access it.
 #[derive(Clone, Debug)]
 pub struct AclFile {
-    #[doc(hidden)]
+    /// The path that CONFIG GET reports.
     pub path: PathBuf,
-    #[doc(hidden)]
+    /// Reads the file for ACL LOAD.
     pub read: fn(&Path) -> Result<String, String>,
     write: fn(&Path, &str) -> Result<(), String>,
     /// ACL SAVE copies the users and then writes the copy to the file. This is the `copied_at` of the copy that was written last. Only the
@@ -73,7 +81,6 @@ impl AclFile {
     }
 
     /// Writes the users that were copied at `copied_at`, unless a concurrent ACL SAVE has already written a newer copy.
-    #[doc(hidden)]
     pub fn save(&self, copied_at: Instant, text: &str) -> Result<(), String> {
         let mut saved_at = self.saved_at.lock().unwrap_or_else(PoisonError::into_inner);
         if copied_at >= *saved_at {

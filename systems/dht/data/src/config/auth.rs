@@ -83,7 +83,6 @@ impl Users {
     }
 
     /// Converts the users into ACL users. If passwords are required but the default user has none, that user is disabled.
-    #[doc(hidden)]
     pub fn table(&self) -> UserTable {
         let mut table = UserTable::default();
         let mut default = user::User::unrestricted(DEFAULT);
@@ -102,7 +101,6 @@ impl Users {
 
     /// Returns `user:password` for the first password that is not stored as a hash. This node uses that line to log in to other nodes,
     /// which have the same `--auth-file`.
-    #[doc(hidden)]
     pub fn first_line(&self) -> Option<Vec<u8>> {
         self.all
             .iter()
@@ -129,7 +127,6 @@ impl Users {
 }
 
 /// Splits a login of the framed text protocol into a user name and a password. The login has the line format of [`Users::read`].
-#[doc(hidden)]
 pub fn split_line(line: &[u8]) -> Option<(&str, &str)> {
     let found = auth::read(str::from_utf8(line).ok()?).ok()?;
     Some((found[0].name.unwrap_or(DEFAULT), found[0].secret))

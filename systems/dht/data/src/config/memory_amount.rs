@@ -28,7 +28,6 @@ impl MemoryShare {
     }
 
     /// Returns the limit in bytes for the given `maxmemory`, or `usize::MAX` for no limit.
-    #[doc(hidden)]
     pub fn of(self, memory_max: u64) -> usize {
         let bytes = match self {
             Self::Bytes(bytes) => bytes,

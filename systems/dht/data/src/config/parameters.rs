@@ -4,16 +4,16 @@
 //! [harmless settings](super::harmless_settings). Other parameters cannot change. Setting one of those to its current value still succeeds,
 //! unless it is listed in `IMMUTABLE`, because applications often set a parameter at start-up as a precaution.
 
-use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
-use crate::config::eviction_policy::PolicyChoice;
+use crate::config::encoding_parameters::{self, Syntax};
+use crate::config::eviction_policy::EvictionPolicy;
 use crate::config::harmless_settings;
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::memory_amount::MemoryShare;
 use crate::config::message_window::MessageWindow;
 use crate::config::output_limits::OutputLimits;
-use crate::config::settings::Settings;
-use crate::config::tls::TlsSetup;
-use crate::config::{Config, Durability, Limits};
+use crate::config::settings::{LoginSettings, ScriptLimits, Settings};
+use crate::config::network::Network;
+use crate::config::{Durability, Limits};
 use crate::protocol::errors::{Error, Result};
 use core::time::Duration;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -23,12 +23,13 @@ use wire::redis_settings::{self, HARMLESS, find_harmless};
 /// The value of this harmless setting is ignored, but a change can [announce a backup](ConfigChange::announces_backup) of one node.
 pub(super) const REWRITE_PERCENTAGE: &str = "auto-aof-rewrite-percentage";
 
-/// A limit that CONFIG SET changes on every core.
+/// A value that CONFIG SET changes on every core. A replicated node keeps the changes that [stay with it](Self::stays_with_node) across
+/// a restart in place, which may start a newer release, so the order of the variants must not change.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
     ClientsMax(u32),
     MemoryMax(u64),
-    Policy(PolicyChoice),
+    Policy(EvictionPolicy),
     Output(OutputLimits),
     ClientsMemory(MemoryShare),
     IdleMaxS(u32),
@@ -49,6 +50,7 @@ pub enum ConfigChange {
     Encoding { index: u8, value: i64 },
     MessageDurationS(u32),
     MessagesMax(u32),
+    /// Raises [`Durability::Batch`] to [`Durability::Write`].
     WriteBeforeReply,
     Harmless { index: u8, value: String },
     CompressesDumps(bool),
@@ -79,41 +81,35 @@ impl ConfigChange {
         }
     }
 
-    pub(crate) fn apply(
-        self,
-        limits: &mut Limits,
-        settings: &mut Settings,
-        encoding: &mut EncodingParameters,
-    ) {
+    pub(crate) fn apply(self, settings: &mut Settings) {
+        let limits = &mut settings.limits;
         match self {
             Self::ClientsMax(value) => limits.clients_max = value,
             Self::MemoryMax(value) => limits.memory_max = value,
-            Self::Policy(value) => {
-                limits.policy = value.base;
-                settings.weighs_accesses = value.weighs_accesses;
-            }
+            Self::Policy(value) => limits.policy = value,
             Self::Output(value) => limits.output = value,
             Self::ClientsMemory(value) => limits.clients_memory = value,
             Self::IdleMaxS(value) => limits.idle_max_s = value,
             Self::SlowUs(value) => limits.slow_us = value,
             Self::SlowMax(value) => limits.slow_max = value,
             Self::LatencyMs(value) => limits.latency_ms = value,
-            Self::ScriptBusyMs(value) => settings.script_busy_after = Duration::from_millis(value),
-            Self::ScriptTimeMaxMs(value) => settings.script_time_max = Duration::from_millis(value),
-            Self::ScriptMemoryMax(value) => settings.script_memory_max = value as usize,
+            Self::ScriptBusyMs(value) => settings.scripts.busy_after = Duration::from_millis(value),
+            Self::ScriptTimeMaxMs(value) => settings.scripts.time_max = Duration::from_millis(value),
+            Self::ScriptMemoryMax(value) => settings.scripts.memory_max = value as usize,
             Self::KeyspaceEvents(value) => settings.keyspace_events = value,
             Self::TrackedKeysMax(value) => settings.tracked_keys_max = value as usize,
-            Self::GrantsAllChannels(value) => settings.grants_all_channels = value,
-            Self::AclLogMax(value) => settings.acl_log_max = value,
-            Self::FailedLoginsMax(value) => settings.failed_logins_max = value,
+            Self::GrantsAllChannels(value) => settings.logins.grants_all_channels = value,
+            Self::AclLogMax(value) => settings.logins.log_max = value,
+            Self::FailedLoginsMax(value) => settings.logins.failures_max = value,
             Self::PrimaryUser(value) => settings.replica_of.user = value,
             Self::PrimaryPassword(value) => settings.replica_of.password = value,
             Self::PrimaryTls(value) => settings.replica_of.uses_tls = value,
-            Self::Encoding { index, value } => encoding.set(index, value),
+            Self::Encoding { index, value } => settings.encoding.set(index, value),
             Self::MessageDurationS(value) => settings.message_window.duration_s = value,
             Self::MessagesMax(value) => settings.message_window.size_max = value,
             Self::CompressesDumps(value) => settings.compresses_dumps = value,
-            Self::WriteBeforeReply => settings.writes_before_reply = true,
+            // The durability is not a setting, because a reload must not weaken it.
+            Self::WriteBeforeReply => {}
             Self::Harmless { index, value } => settings.harmless.set(index.into(), value),
         }
     }
@@ -132,44 +128,39 @@ const IMMUTABLE: &[&str] =
     &["aclfile", "cluster-enabled", "databases", "dir", "protected-mode", "unixsocket"];
 
 /// Returns all parameters with the values in effect, except the harmless ones. `unix_socket` is the socket's path, or empty.
-pub fn all(
-    config: &Config,
-    settings: &Settings,
-    encoding: EncodingParameters,
-    unix_socket: &str,
-    tls: &TlsSetup,
-) -> Vec<(&'static str, String)> {
-    let limits = &config.limits;
+pub fn all(settings: &Settings, durability: Durability, network: &Network, unix_socket: &str) -> Vec<(&'static str, String)> {
+    let Settings { limits, encoding, .. } = settings;
+    let tls = &network.tls;
     let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
-    let tcp = config.resp.filter(|at| at.port() != 0);
-    let with_others = |main| settings.other_addresses.iter().fold(main, |list, ip| format!("{list} {ip}"));
+    let tcp = network.resp.filter(|at| at.port() != 0);
+    let with_others = |main| network.other_addresses.iter().fold(main, |list, ip| format!("{list} {ip}"));
     let mut all = vec![
         (
             "acl-pubsub-default",
-            if settings.grants_all_channels { "allchannels" } else { "resetchannels" }.into(),
+            if settings.logins.grants_all_channels { "allchannels" } else { "resetchannels" }.into(),
         ),
-        ("acllog-max-len", settings.acl_log_max.to_string()),
-        ("appendfsync", if config.durability == Durability::Sync { "always" } else { "everysec" }.into()),
-        ("appendonly", yes_or_no(config.durability != Durability::Memory)),
+        ("acllog-max-len", settings.logins.log_max.to_string()),
+        ("appendfsync", if durability == Durability::Sync { "always" } else { "everysec" }.into()),
+        ("appendonly", yes_or_no(durability != Durability::Memory)),
         ("bind", tcp.map_or_else(String::new, |at| with_others(at.ip().to_string()))),
-        ("busy-reply-threshold", settings.script_busy_after.as_millis().to_string()),
+        ("busy-reply-threshold", settings.scripts.busy_after.as_millis().to_string()),
         ("client-output-buffer-limit", limits.output.to_string()),
         ("cluster-enabled", yes_or_no(limits.cluster_enabled)),
         ("databases", limits.databases.to_string()),
         ("latency-monitor-threshold", limits.latency_ms.to_string()),
-        ("lua-time-limit", settings.script_busy_after.as_millis().to_string()),
+        ("lua-time-limit", settings.scripts.busy_after.as_millis().to_string()),
         ("masteruser", settings.replica_of.user.clone()),
-        ("max-failed-logins", settings.failed_logins_max.to_string()),
+        ("max-failed-logins", settings.logins.failures_max.to_string()),
         ("maxclients", limits.clients_max.to_string()),
         ("maxmemory", limits.memory_max.to_string()),
         ("maxmemory-clients", limits.clients_memory.to_string()),
-        ("maxmemory-policy", settings.policy(limits.policy).name().into()),
+        ("maxmemory-policy", limits.policy.name().into()),
         ("notify-keyspace-events", settings.keyspace_events.to_string()),
-        ("port", tls.plain_port(config).to_string()),
+        ("port", network.plain_port().to_string()),
         ("proto-max-bulk-len", limits.value_max.to_string()),
         ("rdbcompression", yes_or_no(settings.compresses_dumps)),
-        ("script-memory-limit", settings.script_memory_max.to_string()),
-        ("script-time-limit", settings.script_time_max.as_millis().to_string()),
+        ("script-memory-limit", settings.scripts.memory_max.to_string()),
+        ("script-time-limit", settings.scripts.time_max.as_millis().to_string()),
         ("slowlog-log-slower-than", limits.slow_us.to_string()),
         ("slowlog-max-len", limits.slow_max.to_string()),
         ("stream-idmp-duration", settings.message_window.duration_s.to_string()),
@@ -197,8 +188,8 @@ pub fn new_password<'r>(words: &[&'r [u8]]) -> Option<&'r [u8]> {
 }
 
 /// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
-pub fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result<Vec<ConfigChange>> {
-    let mut known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
+pub fn parse_changes(words: &[&[u8]], settings: &Settings, durability: Durability, network: &Network) -> Result<Vec<ConfigChange>> {
+    let mut known = all(settings, durability, network, "");
     // The password parameters are missing from `all`, because CONFIG GET does not report them.
     known.extend(["requirepass", "masterauth"].map(|name| (name, String::new())));
     let current_value =
@@ -223,9 +214,9 @@ pub fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result
     }
     let mut changes = Vec::new();
     for (name, value) in seen.into_iter().zip(words.iter().skip(1).step_by(2)) {
-        changes.extend(parse_one(&name, value, current_value(&name).unwrap_or_default(), &config.limits)?);
+        changes.extend(parse_one(&name, value, current_value(&name).unwrap_or_default(), &settings.limits)?);
         // The value is `yes`. That has been reported all along, but a client that sets it expects the guarantee of Redis.
-        if name == "appendonly" && config.durability == Durability::Batch {
+        if name == "appendonly" && durability == Durability::Batch {
             changes.push(ConfigChange::WriteBeforeReply);
         }
     }
@@ -294,7 +285,7 @@ pub(super) fn parse_one(
                 ));
             }
         },
-        "acllog-max-len" => ConfigChange::AclLogMax(number(name, value, 0, Settings::ACL_LOG_MAX)?),
+        "acllog-max-len" => ConfigChange::AclLogMax(number(name, value, 0, LoginSettings::LOG_MAX)?),
         "max-failed-logins" => ConfigChange::FailedLoginsMax(number(name, value, 0, u32::MAX)?),
         "maxclients" => ConfigChange::ClientsMax(number(name, value, 1, u32::MAX)?),
         "timeout" => ConfigChange::IdleMaxS(number(name, value, 0, i32::MAX as u32)?),
@@ -305,11 +296,11 @@ pub(super) fn parse_one(
             ConfigChange::ScriptBusyMs(number(name, value, 0, i64::MAX as u64)?)
         }
         "script-time-limit" => {
-            ConfigChange::ScriptTimeMaxMs(number(name, value, 1, Settings::SCRIPT_TIME_MS_MAX)?)
+            ConfigChange::ScriptTimeMaxMs(number(name, value, 1, ScriptLimits::TIME_MS_MAX)?)
         }
         "script-memory-limit" => {
             let bytes = parse_bytes(&text).ok_or_else(not_memory)?;
-            let min = Settings::SCRIPT_MEMORY_MIN as u64;
+            let min = ScriptLimits::MEMORY_MIN as u64;
             if !(min..=i64::MAX as u64).contains(&bytes) {
                 return Err(out_of_range(name, min, i64::MAX as u64));
             }
@@ -333,7 +324,7 @@ pub(super) fn parse_one(
         "client-output-buffer-limit" => {
             ConfigChange::Output(limits.output.changed(&text).map_err(|why| failed(name, why))?)
         }
-        "maxmemory-policy" => ConfigChange::Policy(PolicyChoice::named(&text).ok_or_else(unknown_policy)?),
+        "maxmemory-policy" => ConfigChange::Policy(EvictionPolicy::named(&text).ok_or_else(unknown_policy)?),
         "proto-max-bulk-len" if parse_bytes(&text) == Some(limits.value_max as u64) => return Ok(None),
         _ if current.as_bytes().eq_ignore_ascii_case(value) => return Ok(None),
         _ => return Err(failed(name, "can't set immutable config")),
@@ -379,7 +370,7 @@ mod tests {
         #[track_caller]
         fn check(line: &str, expected: core::result::Result<Vec<ConfigChange>, &str>) {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let found = parse_changes(&words, &Config::default(), &TlsSetup::default())
+            let found = parse_changes(&words, &Settings::default(), Durability::Memory, &Network::default())
                 .map_err(|error| error.text().to_owned());
             assert_eq!(found, expected.map_err(str::to_owned), "{line}");
         }
@@ -390,7 +381,7 @@ mod tests {
         }
         let both = vec![
             ConfigChange::MemoryMax(1 << 20),
-            ConfigChange::Policy(PolicyChoice::named("allkeys-lru").unwrap()),
+            ConfigChange::Policy(EvictionPolicy::AllKeysLru),
         ];
         check("maxmemory 1mb MAXMEMORY-policy AllKeys-LRU", Ok(both));
         let output = OutputLimits::default().changed("normal 1mb 0 0").expect("the limits are valid");

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 /// The commands that clients must call by another name, or cannot call at all. ACL rules and statistics keep the original names.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct RenamedCommands {
     /// Maps original names, in lower case, to new names. The new name of a disabled command is empty.

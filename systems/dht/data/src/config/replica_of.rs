@@ -11,7 +11,6 @@ const HOST_MAX: usize = 253;
 
 /// The settings for following a Redis or Valkey server as its replica.
 #[derive(Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReplicaOf {
     /// The server to follow from start-up (`replicaof`). A REPLICAOF command overrides this setting. The primary that the command selects
     /// is stored with the data, so the override also applies after a restart. A replicated node uses this setting only when it creates a
@@ -34,9 +33,7 @@ impl fmt::Debug for ReplicaOf {
 /// The address of a Redis or Valkey server. It is parsed from `HOST PORT` or `HOST:PORT`.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Primary {
-    #[doc(hidden)]
     pub host: String,
-    #[doc(hidden)]
     pub port: u16,
 }
 
@@ -48,7 +45,6 @@ impl Primary {
         (is_name || host.parse::<IpAddr>().is_ok()).then(|| Self { host: host.to_ascii_lowercase(), port })
     }
 
-    #[doc(hidden)]
     pub fn address(&self) -> Address {
         match self.host.parse() {
             Ok(ip) => Address::Ip(SocketAddr::new(ip, self.port)),

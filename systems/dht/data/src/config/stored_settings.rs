@@ -4,9 +4,8 @@
 //! setting. A node keeps a setting that it does not know, but does not apply it.
 
 use crate::config::Limits;
-use crate::config::encoding_parameters::{self, EncodingParameters};
+use crate::config::encoding_parameters;
 use crate::config::parameters::{self, ConfigChange};
-use crate::config::settings::Settings;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::redis_settings::{HARMLESS, find_harmless};
 
@@ -49,23 +48,6 @@ pub fn stored_name(word: &[u8]) -> Option<&'static str> {
         .filter(|name| *name != parameters::REWRITE_PERCENTAGE)
 }
 
-/// The values of all parameters that CONFIG SET can change.
-#[derive(Clone, Debug, Default)]
-pub struct Values {
-    pub limits: Limits,
-    pub settings: Settings,
-    pub encoding: EncodingParameters,
-}
-
-impl Values {
-    pub fn with(mut self, changes: impl IntoIterator<Item = ConfigChange>) -> Self {
-        for change in changes {
-            change.apply(&mut self.limits, &mut self.settings, &mut self.encoding);
-        }
-        self
-    }
-}
-
 /// Pairs of a name and a value, sorted by name. The rkyv layout is part of the storage format.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredSettings(Vec<(String, String)>);
@@ -100,14 +82,16 @@ impl StoredSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
-    use crate::config::tls::TlsSetup;
+    use crate::config::Durability;
+    use crate::config::network::Network;
+    use crate::config::settings::Settings;
 
     #[test]
     fn every_changeable_parameter_is_stored_or_stays_with_the_node() {
-        let (config, tls) = (Config::default(), TlsSetup::default());
-        for (name, value) in parameters::all(&config, &Settings::default(), Default::default(), "", &tls) {
-            let changes = parameters::parse_changes(&[name.as_bytes(), value.as_bytes()], &config, &tls);
+        let (settings, network) = (Settings::default(), Network::default());
+        for (name, value) in parameters::all(&settings, Durability::Memory, &network, "") {
+            let words = [name.as_bytes(), value.as_bytes()];
+            let changes = parameters::parse_changes(&words, &settings, Durability::Memory, &network);
             let mut expected = changes.unwrap_or_default();
             expected.retain(|change| !change.stays_with_node());
             let mut stored = StoredSettings::default();

@@ -1,18 +1,16 @@
 //! The TLS settings that the service needs. The runtime handles encryption, so the service only has to give TLS clients addresses that they
 //! can use.
 
-use crate::config::Config;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Describes the TLS that the runtime provides on this node's ports. The default describes a node without TLS.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct TlsSetup {
-    /// The port on which TLS clients are accepted. If the node has no plaintext port, this is the same port as in [`Config::resp`].
+    /// The port on which TLS clients are accepted. If the node has no plaintext port, this is the same port as in `Network::resp`.
     pub port: Option<u16>,
     /// The address of this node that is announced to TLS clients.
     pub announced: TlsAddress,
-    /// For each entry of [`Config::nodes`], the address that is announced to TLS clients.
+    /// For each entry of `Config::nodes`, the address that is announced to TLS clients.
     pub nodes: Vec<TlsAddress>,
     /// Whether this node uses TLS when it forwards requests to the other nodes in `Config::nodes`.
     pub dials_nodes: bool,
@@ -22,7 +20,6 @@ pub struct TlsSetup {
 
 /// A node's address for TLS clients. If the host or the port is `None`, the value for plain clients is used.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TlsAddress {
     /// A host name that the node's certificate contains.
     pub host: Option<String>,
@@ -39,13 +36,7 @@ impl TlsAddress {
 }
 
 impl TlsSetup {
-    /// Returns the port for plain RESP, or 0 if there is none.
-    pub(crate) fn plain_port(&self, config: &Config) -> u16 {
-        config.resp.map(|at| at.port()).filter(|port| Some(*port) != self.port).unwrap_or(0)
-    }
-
     /// Returns the host name to expect in the certificate of the node at `index` in `Config::nodes`.
-    #[doc(hidden)]
     pub fn node_host(&self, index: usize) -> Option<&str> {
         self.nodes.get(index)?.host.as_deref()
     }

@@ -112,7 +112,6 @@ impl Keyspace<'_> {
     }
 
     /// Removes expired fields from a hash. A large hash is divided into segments, and at most `segments_max` of them are examined.
-    #[doc(hidden)]
     pub fn remove_expired_fields(&mut self, key: Key<'_>, segments_max: usize) -> Result {
         let now_ms = self.now.millis();
         let mut expired = 0;

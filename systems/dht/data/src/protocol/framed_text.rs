@@ -9,7 +9,6 @@ pub use wire::frame::{HEADER, Reply, Request, read as read_text, text_max, write
 
 /// The prefix of an authentication request. The prefix is followed by a line in the format of `--auth-file`. The reply is `SUCCESS` or a
 /// `FAILURE`.
-#[doc(hidden)]
 pub const AUTH: &[u8] = b"auth ";
 
 /// Appends an authentication request.

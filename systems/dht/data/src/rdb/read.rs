@@ -10,7 +10,6 @@ pub mod file;
 mod groups;
 pub mod input;
 mod packed;
-#[doc(hidden)]
 pub mod pieces;
 pub mod store;
 mod stream;

@@ -16,7 +16,7 @@ use super::record::{Kind, Record};
 use super::verdict::{Reason, Situation, Verdict};
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
-use dht::FullConfig;
+use dht::Config;
 use dht::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, SaveIntervals};
 use downloads::DownloadWatcher;
 use dump::Dump;
@@ -63,7 +63,7 @@ impl DumpFiles {
         directory: &Path,
         settings: FileSettings<'_>,
         record: Option<Record>,
-        config: &mut FullConfig,
+        config: &mut Config,
     ) -> Arc<Self> {
         if record.is_some() {
             // The recovery reports any error.
@@ -131,7 +131,7 @@ impl DumpFiles {
     }
 
     /// Errors are ignored, because a full disk must not prevent a start. The next dump writes the record or fails.
-    fn record_start(&self, config: &FullConfig) {
+    fn record_start(&self, config: &Config) {
         let settings = self.settings();
         if self.record.is_some() {
             self.temporary_paths().into_iter().for_each(|path| drop(fs::remove_file(path)));

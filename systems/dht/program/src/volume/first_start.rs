@@ -11,7 +11,7 @@ use super::verdict::Reason;
 use crate::exchange::import::conversion::convert;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
-use dht::{ExitCause, FullConfig, Replication};
+use dht::{ExitCause, Config, Replication};
 use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
@@ -51,7 +51,7 @@ impl<'a> RedisFiles<'a> {
     ///
     /// # Errors
     /// Status 5 if the files cannot be loaded completely, or if Redis has written to the data directory since the first start.
-    pub(super) fn load(&self, node: NodeId, config: &FullConfig) -> Result<Option<Converted>, ExitError> {
+    pub(super) fn load(&self, node: NodeId, config: &Config) -> Result<Option<Converted>, ExitError> {
         if self.found.is_empty() {
             // A server in Redis's place records that it has found nothing, so that it notices files that appear later.
             if let (Some(data), Some(_)) = (self.data, self.settings.redis) {
@@ -105,7 +105,7 @@ impl<'a> RedisFiles<'a> {
     }
 
     /// Returns false if the server has already run with the directory `data`.
-    fn load_into(&self, data: &Path, node: NodeId, config: &FullConfig) -> Result<bool, ExitError> {
+    fn load_into(&self, data: &Path, node: NodeId, config: &Config) -> Result<bool, ExitError> {
         let begin = || FirstSnapshot::begin(data, node, "dht", dht::LOG_VERSION);
         let Some(snapshot) = begin()? else {
             self.check_unchanged(data, config)?;
@@ -114,7 +114,7 @@ impl<'a> RedisFiles<'a> {
         };
         let file = RedisFile::choose(&self.found, self.settings)?;
         let shown = file.path().display();
-        if !config.base.nodes.is_empty() {
+        if !config.nodes.is_empty() {
             return Err(ExitError::unreadable(format!(
                 "{shown} cannot be loaded, because the keys are divided among several nodes: move the files of Redis \
                  away, and load them with `dht import`"
@@ -139,7 +139,7 @@ impl<'a> RedisFiles<'a> {
 
     /// Fails if Redis has written to `data` after dht last did. Each server may then have writes that the other lacks, so the operator
     /// must choose.
-    fn check_unchanged(&self, data: &Path, config: &FullConfig) -> Result<(), ExitError> {
+    fn check_unchanged(&self, data: &Path, config: &Config) -> Result<(), ExitError> {
         let fingerprints = self.fingerprints(data);
         let never_restores = Reason::of_role(config, false).is_some();
         // This is the case with a file for `dht import`. Unlike the modification time, the change time of a restored backup is recent.

@@ -2,7 +2,7 @@
 
 use super::record::{self, Kind, Record};
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
-use dht::FullConfig;
+use dht::Config;
 use reactor::{ExitError, FileHolder, FileUse};
 use std::path::Path;
 use std::time::Duration;
@@ -73,7 +73,7 @@ pub(super) fn path_of(kind: Kind, settings: FileSettings<'_>) -> String {
 pub(super) fn check_unused(
     data: &Path,
     settings: FileSettings<'_>,
-    config: &FullConfig,
+    config: &Config,
     is_first_start: bool,
 ) -> Result<(), ExitError> {
     // A replica may share the directory of its primary, whose append-only files it leaves alone.

@@ -11,7 +11,7 @@ use super::record::{self, Record};
 use crate::exchange::import::conversion::convert;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
-use dht::FullConfig;
+use dht::Config;
 use dht::dumps::LogMark;
 use machine::NodeId;
 use reactor::{ExitError, FirstSnapshot};
@@ -26,7 +26,7 @@ pub(super) struct Replacement<'a> {
     pub(super) log: OwnLog<'a>,
     pub(super) node: NodeId,
     pub(super) settings: FileSettings<'a>,
-    pub(super) config: &'a FullConfig,
+    pub(super) config: &'a Config,
 }
 
 impl Replacement<'_> {

@@ -5,7 +5,7 @@ use super::own_log::OwnLog;
 use super::record::{Kind, Record};
 use super::sighting::{Sighting, filled_parts};
 use crate::exchange::import::redis_files::RedisFile;
-use dht::FullConfig;
+use dht::Config;
 use std::fmt::{self, Display};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) enum Reason {
 
 impl Reason {
     /// Returns the reason if the server's data depend on other nodes, so that it never restores.
-    pub(super) fn of_role(config: &FullConfig, was_cluster_member: bool) -> Option<Self> {
+    pub(super) fn of_role(config: &Config, was_cluster_member: bool) -> Option<Self> {
         if was_cluster_member || config.is_cluster_member() {
             return Some(Self::ClusterMember);
         }

@@ -1,3 +1,4 @@
+use dht_data::config::network::Network;
 use super::super::Cluster;
 use super::*;
 use dht_data::config::nodes::Node;
@@ -9,7 +10,7 @@ const SHARD: ShardInfo = ShardInfo { node: NodeId(0), core: CoreId(1), cores: 3 
 fn config(announce: Announce) -> Config {
     let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
     let core_ports = (0..SHARD.cores).map(|core| at(7000 + core)).collect();
-    Config { resp: Some(at(6379)), core_ports, announce, ..Config::default() }
+    Config { network: Network { resp: Some(at(6379)), core_ports, announce, ..Network::default() }, ..Config::default() }
 }
 
 fn reply(config: &Config, is_at_core_port: bool, query: ClusterQuery<'_>) -> String {
@@ -88,7 +89,9 @@ fn replies_use_the_address_that_the_client_connected_to() {
     fn check(listen: &str, host: Option<&str>, announced: Option<&str>, expected: &str) {
         let ip = |text: &str| -> IpAddr { text.parse().expect("an address") };
         let resp = Some(SocketAddr::new(ip(listen), 6379));
-        let config = Config { resp, announce_ip: announced.map(ip), ..config(Announce::Node) };
+        let mut config = config(Announce::Node);
+config.network.resp = resp;
+config.network.announce_ip = announced.map(ip);
         let reply_to = |query| reply_at(host.map(ip), &config, false, query);
         assert!(reply_to(ClusterQuery::Nodes).contains(&format!(" {expected}:6379@16379 myself")));
         let bulk = format!("${}\r\n{expected}\r\n", expected.len());

@@ -6,7 +6,8 @@ use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Purpose;
 use crate::message::DhtContext;
 use crate::replicaof::Node;
-use dht_data::config::{Config, Durability};
+use crate::config::Config;
+use dht_data::config::Durability;
 use machine::{CoreId, Now, WallTime};
 
 impl Engine {
@@ -95,7 +96,6 @@ impl Engine {
     pub(crate) fn run_receiver(
         &mut self,
         config: &Config,
-        tls_port: Option<u16>,
         is_running: bool,
         cx: &mut impl DhtContext,
     ) {
@@ -107,9 +107,8 @@ impl Engine {
         let node = Node {
             upstream: &self.common.upstream,
             config,
-            settings: &self.settings.current().settings.replica_of,
+            settings: &self.settings.current().replica_of,
             journal: &self.data.journal,
-            tls_port,
             is_replicated: self.role.is_replicated(),
             has_other_shards: self.role.topology().is_some_and(|topology| topology.has_several_shards()),
         };

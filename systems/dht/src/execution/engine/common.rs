@@ -8,7 +8,7 @@ use crate::execution::outbox::Shipment;
 use crate::execution::ownership::dismiss_clients_of;
 use crate::log::SEQUENCER;
 use dht_data::acl::table::UserTable;
-use dht_data::config::stored_settings::Values;
+use dht_data::config::settings::Settings;
 use dht_data::keyspace::common::{Common, Source};
 use dht_data::keyspace::user_store::UserStore;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl Engine {
     }
 
     /// Sets the node's own values, and returns the values in effect.
-    pub(crate) fn configure(&mut self, node: Values) -> Values {
+    pub(crate) fn configure(&mut self, node: Settings) -> Settings {
         self.settings.node = node;
         self.combine_settings();
         self.configure_stores();
@@ -31,7 +31,7 @@ impl Engine {
 
     fn combine_settings(&mut self) {
         let values = self.settings.combine(&self.common);
-        self.data.journal.notifications = values.settings.keyspace_events;
+        self.data.journal.notifications = values.keyspace_events;
         self.stats.configure(&values.limits);
         self.memory.configure(&values.limits);
     }

@@ -177,7 +177,7 @@ impl Engine {
                 }
             }
             Timer::LongScript => {
-                let settings = &self.settings.current().settings;
+                let settings = &self.settings.current();
                 if let Some(busy) = self.long_script.on_timer(settings, self.data.now(), &mut self.outbox, cx)
                 {
                     self.refuse_waiting(&busy);

@@ -15,7 +15,7 @@ use crate::execution::transaction::SnapshotStart;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
 use crate::timer::Timer;

@@ -7,7 +7,6 @@ use crate::log::import::{Loaded, LoadedLibrary, SnapshotWriter};
 impl Restored {
     /// Returns an empty node that lists the flushes in its log. It ignores the flush with the number `stop_before`, counting from 1, and
     /// everything after that flush.
-    #[doc(hidden)]
     #[must_use]
     pub fn listing_flushes(stop_before: Option<usize>) -> Self {
         let mut restored = Self::default();
@@ -16,14 +15,12 @@ impl Restored {
     }
 
     /// Returns the replayed flushes, oldest first. Call this only after [`end`](Self::end).
-    #[doc(hidden)]
     #[must_use]
     pub fn flushes(&self) -> &[Flush] {
         &self.flushes.replayed
     }
 
     /// Whether the replay has reached the chosen flush. Call this only after [`end`](Self::end).
-    #[doc(hidden)]
     #[must_use]
     pub fn has_stopped_at_flush(&self) -> bool {
         self.flushes.has_stopped
@@ -33,7 +30,6 @@ impl Restored {
     ///
     /// # Errors
     /// The first error of `write`.
-    #[doc(hidden)]
     pub fn write_snapshot<E>(&self, mut write: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut result = Ok(());
         let mut write_part = |part: &[u8]| {

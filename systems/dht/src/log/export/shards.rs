@@ -22,7 +22,6 @@ impl Restored {
     }
 
     /// Whether slots were moving to or from the directory's shard. Separate exports of all shards might then miss keys, or repeat them.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_moving_slots(&self) -> bool {
         self.placement.as_ref().is_some_and(|Placement { shard, map, .. }| {
@@ -36,7 +35,6 @@ impl Restored {
     /// # Errors
     /// A message for the operator, unless the directories belong to different shards of one cluster and have each slot exactly once. If
     /// `allows_gaps` is true, slots may be missing.
-    #[doc(hidden)]
     pub fn join_shards(directories: Vec<(String, Self)>, allows_gaps: bool) -> Result<Self, String> {
         let mut shards: Vec<Directory> = Vec::new();
         for (path, restored) in directories {

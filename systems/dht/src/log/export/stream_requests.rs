@@ -70,7 +70,6 @@ impl StreamRequests {
     }
 
     /// Sets the limits for idempotent producers. The standard limits need no request, so servers without XCFGSET accept such a stream.
-    #[doc(hidden)]
     pub fn set_window(&mut self, window: MessageWindow) {
         self.window = window;
     }

@@ -111,7 +111,6 @@ impl LoadedKey<'_> {
     }
 
     /// Whether the key is a stream with idempotent producers. Only RESTORE can recreate the messages whose entries were deleted.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_producers(&self) -> bool {
         matches!(self.value, ValueRef::Stream(stream) if stream.producers().is_some_and(|all| all.iter().next().is_some()))

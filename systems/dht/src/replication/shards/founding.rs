@@ -11,7 +11,7 @@ use super::protocol::{Application, Identity};
 use super::{Maps, Mesh, Role, States};
 use crate::log::replicated::Placement;
 use crate::membership::member_list::FOUNDER;
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::replication::{Exit, Links, Raft, Reporter, Seeds};
 use crate::shard_map::{Shard, ShardMember, Usage};
 use machine::Address;

@@ -9,7 +9,7 @@ use super::protocol::{Hello, LeaderMessage, NodeMessage};
 use super::{Coordination, Leaders, ShardEvent, Shards, maps, states};
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::replication::{Exit, Links, Raft, Reporter, Seeds};
 use dht_data::sharding::ShardId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@ use super::protocol::{Identity, Relay};
 use super::{Awareness, Maps, Mesh, Role};
 use crate::membership::view::{MemberView, Standing, View};
 use crate::message::DhtContext;
-use crate::node_config::replication::Replication;
+use crate::config::replication::Replication;
 use crate::replication::protocol::RELAY;
 use crate::replication::{Links, Raft};
 use crate::shard_map::topology::{ShardState, ShardStates, Topology};

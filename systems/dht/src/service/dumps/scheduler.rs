@@ -5,11 +5,11 @@ use super::writer::{Outcome, Writer, incompleteness};
 use crate::execution::engine::Engine;
 use crate::execution::outbox::{DumpEvent, DumpRequest, Shipment};
 use crate::message::DhtContext;
-use crate::node_config::dumps::{DumpPlan, DumpSettings};
+use crate::config::dumps::{DumpPlan, DumpSettings};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::commands::server_command::SnapshotRequest;
-use dht_data::config::Config;
+use crate::config::Config;
 use dht_data::keyspace::export::ExportId;
 use dht_data::protocol::errors::{Result, StorageError};
 use dht_data::protocol::reply::ReplyTo;
@@ -82,7 +82,7 @@ impl Scheduler {
     pub(in crate::service) fn new(settings: DumpSettings, config: &Config, cores: u16) -> Self {
         Self {
             settings,
-            warn: config.warn,
+            warn: config.hooks.warn,
             last_warning: None,
             unsaved: vec![0; cores.into()],
             age: Default::default(),

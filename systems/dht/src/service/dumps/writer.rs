@@ -11,7 +11,7 @@ use crate::execution::outbox::ExportPart;
 use crate::execution::transaction::Transaction;
 use crate::log::sequencer::Awaited;
 use crate::message::{DhtContext, ExportRequest, Message};
-use crate::node_config::dumps::{DumpDirectory, DumpFile, DumpPlan};
+use crate::config::dumps::{DumpDirectory, DumpFile, DumpPlan};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::keyspace::export::{Chunk, ExportId, Pressure};
@@ -96,7 +96,7 @@ impl Writer {
             id,
             directory,
             plan: DumpPlan { follows_primary: engine.following.follows_primary(), ..plan },
-            compresses: engine.settings.current().settings.compresses_dumps,
+            compresses: engine.settings.current().compresses_dumps,
             version: None,
             cores: VecDeque::new(),
             is_pulling: false,

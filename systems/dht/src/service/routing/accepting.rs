@@ -78,7 +78,7 @@ impl Gateway<'_> {
         if session.peer.origin == Origin::Direct && !self.has_leader_data() && login.is_none() {
             return Err(REFUSED);
         }
-        if usize::from(database) >= self.node.config.limits.databases as usize {
+        if usize::from(database) >= self.node.limits().databases as usize {
             // Close the pipe, so that the request after a repeated preamble does not run in the previous database. The follower takes this
             // error as the reply to that request.
             session.is_closing = true;

@@ -122,7 +122,7 @@ impl Access {
             let tenths = if view.leader.is_some() { HANDOVER_GRACE_TENTHS } else { LEADERLESS_GRACE_TENTHS };
             cx.set_timer(Timer::OutdatedPipes.id(), node.election_timeout() * tenths / 10);
         }
-        if let Some(config) = &node.replication {
+        if let Some(config) = &node.config.replication {
             self.token = Token::new(&config.key, view);
         }
     }

@@ -36,7 +36,7 @@ impl Relays<'_> {
             owner = routes.topology.map.current_move().ok_or(SLOT_IS_MOVING)?.target;
         }
         self.check_shard(owner, now)?;
-        Err(routes.moved(slot, owner, session.as_cluster_client(&self.node.tls)))
+        Err(routes.moved(slot, owner, session.as_cluster_client(&self.node.config.network.tls)))
     }
 
     /// Forwards or declines a request whose reply has been reserved.
@@ -218,7 +218,7 @@ impl Relays<'_> {
         }
         let relay = session.relay();
         let gathering = relay.gathering.as_mut().expect("a part belongs to a gathering");
-        gathering.add(result, self.node.config.limits.reply_max);
+        gathering.add(result, self.node.limits().reply_max);
         let Some(gathering) = relay.gathering.take_if(|gathering| gathering.missing == 0) else { return };
         let has_time = cx.now().since(gathering.began_at) < self.node.forwarding_patience() / 2;
         if gathering.is_inexact() && !gathering.has_failed() && has_time {

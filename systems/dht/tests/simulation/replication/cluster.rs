@@ -3,7 +3,7 @@
 use crate::dump::{differences, dump_through};
 use crate::model::Data;
 use crate::resp::{Connection, Reply, Request};
-use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Spread, Standing, View};
+use dht::{Config, Dht, Durability, Hooks, Limits, Network, Replication, Spread, Standing, View};
 use machine::{Address, CoreId, Instant, NodeId, Rng, Seed};
 use sim::{Counts, Faults, Simulation};
 use std::cell::RefCell;
@@ -67,7 +67,7 @@ pub(super) fn for_clusters_of(
 ) -> Coverage {
     let mut coverage = Coverage::default();
     let runs = sim::seeds(seeds).nodes(hosts).stopped().faults(faults);
-    runs.run::<DhtWithSettings>(FullConfig::default(), |sim| {
+    runs.run::<Dht>(Config::default(), |sim| {
         let mut cluster = Cluster::new(sim);
         test(&mut cluster);
         let without_numbers = |event: &str| event.replace(|character: char| character.is_ascii_digit(), "");
@@ -103,7 +103,7 @@ pub(super) struct Host {
 }
 
 pub(super) struct Cluster<'a> {
-    pub(super) sim: &'a mut Simulation<DhtWithSettings>,
+    pub(super) sim: &'a mut Simulation<Dht>,
     pub(super) rng: Rng,
     hosts: Vec<Host>,
     pub(super) has_cluster_clients: bool,
@@ -126,7 +126,7 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn new(sim: &'a mut Simulation<DhtWithSettings>) -> Self {
+    fn new(sim: &'a mut Simulation<Dht>) -> Self {
         sim.allow_failures();
         LOGGED.take();
         let mut rng = Seed::new(sim.seed()).stream("cluster");
@@ -264,12 +264,11 @@ impl<'a> Cluster<'a> {
             replication.join = seeds.into_iter().map(address).collect();
         }
         let base = Config {
-            resp: Some(([0, 0, 0, 0], 6379).into()),
+            network: Network { resp: Some(([0, 0, 0, 0], 6379).into()), ..Network::default() },
             durability: Durability::Sync,
             has_data: true,
-            limits: Limits { snapshot_after: self.snapshot_after, ..self.limits },
-            warn: log,
-            ..Config::default()
+            hooks: Hooks { warn: log, ..Hooks::default() },
+..crate::config(Limits { snapshot_after: self.snapshot_after, ..self.limits })
         };
         let mut config = crate::restless(self.sim.seed(), base);
         if !self.is_restless {

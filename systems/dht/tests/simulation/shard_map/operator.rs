@@ -1,7 +1,7 @@
 //! A simulated operator who runs three hosts for each of the shards `a`, `b` and `c`.
 
 use crate::resp::{Connection, Reply, Request};
-use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, View};
+use dht::{Config, Dht, Durability, Hooks, Limits, Network, Replication, View};
 use machine::{Address, CoreId, NodeId};
 use serde_json::Value;
 use sim::{Faults, Simulation};
@@ -18,7 +18,7 @@ pub(super) const KEYS: usize = 30;
 const LINK_PORT: u16 = 16_379;
 
 pub(super) struct Operator<'a> {
-    pub(super) sim: &'a mut Simulation<DhtWithSettings>,
+    pub(super) sim: &'a mut Simulation<Dht>,
     /// For each host that has been started, the host that it was given as `--join`, if any.
     seeds: BTreeMap<NodeId, Option<NodeId>>,
     expected_failures: usize,
@@ -26,8 +26,8 @@ pub(super) struct Operator<'a> {
 
 pub(super) fn for_operators(seeds: u64, test: impl Fn(&mut Operator<'_>)) {
     let faults = Faults { delay: (MS / 100, 2 * MS), cut: 20, ..Faults::none() };
-    sim::seeds(seeds).nodes(9).stopped().faults(faults).run::<DhtWithSettings>(
-        FullConfig::default(),
+    sim::seeds(seeds).nodes(9).stopped().faults(faults).run::<Dht>(
+        Config::default(),
         |sim| {
             sim.allow_failures();
             let mut operator = Operator { sim, seeds: BTreeMap::new(), expected_failures: 0 };
@@ -98,12 +98,11 @@ impl Operator<'_> {
             .join
             .extend(self.seeds[&host].map(|seed| Address::Ip((self.sim.ip_address(seed), LINK_PORT).into())));
         let base = Config {
-            resp: Some(([0, 0, 0, 0], 6379).into()),
+            network: Network { resp: Some(([0, 0, 0, 0], 6379).into()), ..Network::default() },
             durability: Durability::Sync,
             has_data: true,
-            limits: Limits { snapshot_after: [0, 5000][usize::from(secret[1] % 2)], ..Limits::default() },
-            warn: replication.inform,
-            ..Config::default()
+            hooks: Hooks { warn: replication.inform, ..Hooks::default() },
+..crate::config(Limits { snapshot_after: [0, 5000][usize::from(secret[1] % 2)], ..Limits::default() })
         };
         let mut config = crate::restless(self.sim.seed(), base);
         config.replication = Some(replication);

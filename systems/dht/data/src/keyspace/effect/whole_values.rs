@@ -13,7 +13,6 @@ pub fn write_value(value: ValueRef<'_>, expiry: Option<WallTime>, into: &mut Vec
 
 /// Like [`write_value`], but calls `take_part` between two effects whenever `into` has reached `part_bytes`. A string of at most
 /// `part_bytes` is a single effect, which also replaces an existing key.
-#[doc(hidden)]
 pub fn write_value_in_parts(
     value: ValueRef<'_>,
     expiry: Option<WallTime>,

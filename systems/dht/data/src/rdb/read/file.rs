@@ -87,7 +87,6 @@ impl RdbReader {
     ///
     /// # Errors
     /// The errors of `next`.
-    #[doc(hidden)]
     pub fn next_piece<'a>(
         &mut self,
         bytes: &'a [u8],
@@ -99,7 +98,6 @@ impl RdbReader {
     ///
     /// # Errors
     /// The errors of `next`.
-    #[doc(hidden)]
     pub fn next_within<'a>(
         &mut self,
         bytes: &'a [u8],

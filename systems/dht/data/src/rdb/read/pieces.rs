@@ -3,7 +3,6 @@
 use super::input::{Input, ReadError, Result};
 
 /// The place of a piece within its value. Only collections are divided.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
     pub is_first: bool,

@@ -28,7 +28,6 @@ pub fn store(keyspace: &mut Keyspace<'_>, key: Key<'_>, value: &Decoded<'_>, exp
 ///
 /// # Errors
 /// Returns the reason if the piece conflicts with the earlier ones. The key then has only a part of its value.
-#[doc(hidden)]
 pub fn store_piece(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,

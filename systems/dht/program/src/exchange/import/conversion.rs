@@ -5,7 +5,7 @@ use super::redis_files::{FileSettings, RedisFile};
 use super::report::Report;
 use super::source::Source;
 use dht::import::SnapshotWriter;
-use dht::{Config, FullConfig};
+use dht::Config;
 use reactor::{ExitError, FirstSnapshot};
 use std::path::Path;
 use std::sync::mpsc::{self, SyncSender};
@@ -20,13 +20,13 @@ pub(crate) fn convert(
     settings: FileSettings<'_>,
     mut snapshot: FirstSnapshot,
     begin: impl Fn() -> Result<Option<FirstSnapshot>, ExitError>,
-    config: &FullConfig,
+    config: &Config,
 ) -> Result<u64, ExitError> {
     let path = file.path();
     // Nearly every dump has only keys and is intact, so it is first converted in one pass. The general way then reports any problem.
     if file.is_snapshot() {
         let source = Source::OnlyKeys(open(file)?);
-        if let Ok(count) = write(source, path, snapshot, Report::silent(), &config.base) {
+        if let Ok(count) = write(source, path, snapshot, Report::silent(), config) {
             return Ok(count);
         }
         snapshot =
@@ -42,7 +42,7 @@ pub(crate) fn convert(
         config.settings.message_window,
         &mut report,
     )?;
-    write(source, path, snapshot, report, &config.base)
+    write(source, path, snapshot, report, config)
 }
 
 /// Encodes the keys on this thread, and writes them on another.
@@ -78,10 +78,10 @@ fn encode(
     let mut written = Ok(());
     source.each_key(|loaded| {
         match report.count_if_missing(loaded) {
-            Some(key) if key.database >= config.limits.databases.into() => {
+            Some(key) if key.database >= config.settings.limits.databases.into() => {
                 report.leave_out(key.name(), &format!("keys of database {}", key.database));
             }
-            Some(key) if key.name().len() > config.limits.key_max => {
+            Some(key) if key.name().len() > config.settings.limits.key_max => {
                 report.leave_out(key.name(), "keys whose name is too long")
             }
             Some(key) => {

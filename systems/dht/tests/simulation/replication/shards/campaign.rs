@@ -9,7 +9,7 @@ use super::operator::{Operator, SHARD_SIZE, hosts_of, name_of, shards_in};
 use crate::replication::clients::{Clients, Mix};
 use crate::replication::cluster::{Cluster, MS, TICK};
 use crate::replication::faults::{Nemesis, SHARD_FAULTS};
-use dht::{DhtWithSettings, MoveStage};
+use dht::{Dht, MoveStage};
 use machine::{CoreId, Instant, NodeId};
 use sim::Simulation;
 use std::time::Duration;
@@ -38,12 +38,12 @@ pub(super) struct Campaign<'c, 'a> {
     burst_until: Instant,
 }
 
-fn running_hosts(sim: &Simulation<DhtWithSettings>) -> impl Iterator<Item = NodeId> {
+fn running_hosts(sim: &Simulation<Dht>) -> impl Iterator<Item = NodeId> {
     (0..sim.nodes()).map(NodeId).filter(|host| sim.is_alive(*host))
 }
 
 /// Returns the most advanced stage of a move that any leader is in, and that leader.
-pub(super) fn current_stage(sim: &Simulation<DhtWithSettings>) -> Option<(MoveStage, NodeId)> {
+pub(super) fn current_stage(sim: &Simulation<Dht>) -> Option<(MoveStage, NodeId)> {
     running_hosts(sim).filter_map(|host| Some((sim.shard(host, CoreId(0)).move_stage()?, host))).max()
 }
 

@@ -1,6 +1,5 @@
 //! The configuration of a node that is a member of a replicated cluster.
 
-use super::exit_cause::ExitReport;
 use core::time::Duration;
 use dht_data::config::tls::TlsAddress;
 use machine::Address;
@@ -11,7 +10,6 @@ use wire::link_tls::LinkTls;
 /// The settings of replication, which cannot change while the service runs. Replication needs a data directory and
 /// [`Durability::Sync`](crate::Durability::Sync).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Replication {
     /// The key that all nodes of the cluster share.
     pub key: Key,
@@ -26,8 +24,6 @@ pub struct Replication {
     pub host: Option<Box<str>>,
     /// A copy of [`TlsSetup::announced`](crate::TlsSetup::announced), which this node sends to the other members.
     pub(crate) tls_address: TlsAddress,
-    /// A clone of the report in [`FullConfig`](crate::FullConfig).
-    pub(crate) exit_report: ExitReport,
     /// The `links` addresses of some nodes of the cluster to join. If the list is empty and this node is not in a cluster yet, it creates
     /// one. If the list names this node too and is the same on all listed nodes, they form a cluster once all of them are running and at
     /// most one has keys.
@@ -39,7 +35,6 @@ pub struct Replication {
     /// The address on which this node accepts cluster clients.
     pub cluster_client_port: Option<SocketAddr>,
     /// The address on which this node acts only as a Sentinel.
-    #[doc(hidden)]
     pub sentinel_port: Option<SocketAddr>,
     /// A follower starts an election when it has received nothing from the leader for between one and two times this duration. All nodes
     /// must use the same value. The default is 250 ms.
@@ -58,13 +53,10 @@ pub struct Replication {
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,
     /// Whether the data directory holds only the keys that were converted from the files of Redis for this start.
-    #[doc(hidden)]
     pub has_converted_data: bool,
     /// Replaces the contents of a memory that survives a restart in place, but not the end of the process.
-    #[doc(hidden)]
     pub write_restart_memory: Option<fn(&[u8])>,
     /// The contents of that memory at start-up, which are empty in a new process.
-    #[doc(hidden)]
     pub restart_memory: Vec<u8>,
 }
 
@@ -79,7 +71,6 @@ impl Replication {
             link_tls: LinkTls::Off,
             host: None,
             tls_address: TlsAddress::default(),
-            exit_report: ExitReport::default(),
             join: Vec::new(),
             shard: None,
             cluster_client_port: None,
