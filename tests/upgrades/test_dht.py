@@ -27,8 +27,9 @@ def test_no_write_is_lost_in_a_rolling_upgrade(earlier):
                 resume(cluster, node)
                 assert "received a snapshot" in cluster.logged(node), f"node {node} has needed no snapshot"
                 lead(cluster, node)
-                # Whatever the reply is, the new leader must log nothing that would make an older follower exit.
-                cluster.ask(node, "CONFIG", "SET", "maxmemory", f"{node}gb")
+                # The followers of the earlier release must apply everything that the new leader logs.
+                assert cluster.ask(node, "CONFIG", "SET", "maxmemory", f"{node}gb") == b"OK"
+                assert cluster.ask(node, "RENAME", "filler", "moved") == b"OK"
                 cluster.ask(node, *ADD_ONCE)
                 lead(cluster, 3)
             assert cluster.ask(3, "XCFGSET", "stream", "IDMP-DURATION", 5000) == b"OK"

@@ -111,7 +111,7 @@ impl ShardMap {
 
     /// Like [`named`](Self::named), but with an error for the operator.
     fn find(&self, name: &str) -> Result<&Shard, String> {
-        // `dht cluster remove-shard` of all releases recognizes these words.
+        // `dht cluster remove-shard` recognizes these words, so they are a part of the protocol.
         self.named(name).ok_or_else(|| format!("the cluster has no shard named {name:?}"))
     }
 

@@ -4,7 +4,6 @@ import contextlib
 import shutil
 import signal
 
-import pytest
 from support.processes import freeze
 from support.programs import DHT
 from support.redis_server import Redis
@@ -136,37 +135,3 @@ def test_first_setting_waits_for_a_member_of_unknown_version() -> None:
         cluster.start(3)
         configure(cluster, 1, *request[2:])
         await_settings(cluster, {"maxclients": "500"})
-
-
-def test_settings_are_stored_only_after_a_rolling_upgrade(older) -> None:
-    with Cluster(str(older / "dht"), *QUICK_ELECTIONS) as cluster:
-
-        def upgrade(node: int) -> None:
-            cluster.stop(node)
-            cluster.commands[node][0] = DHT
-            cluster.start(node)
-            cluster.settle()
-
-        cluster.form()
-        if isinstance(cluster.ask(1, "REPLICATION", "SETTINGS"), list):
-            pytest.skip("needs an older dht without stored settings")
-        for node in (1, 2):
-            upgrade(node)
-            configure(cluster, node, "maxclients", 500 + node)
-            cluster.await_log(node, "CONFIG SET has changed only this node")
-        cluster.transfer(1)
-        cluster.kill(3)
-        configure(cluster, 1, "maxclients", 503)
-        cluster.start(3)
-        cluster.settle()
-        assert [get(cluster, node, "maxclients") for node in cluster.members] == ["503", "502", "10000"]
-
-        upgrade(3)
-        configure(cluster, 2, "maxclients", 600)
-        await_settings(cluster, {"maxclients": "600"})
-        cluster.add(4, 1)
-        cluster.await_log(cluster.leader((1, 2, 3)), "runs a version without stored settings: upgrade it")
-        upgrade(4)
-        await_settings(cluster, {"maxclients": "600"})
-        assert cluster.ask(4, "REPLICATION", "UNSET", "maxclients") == 1
-        await_settings(cluster, {"maxclients": "10000"})

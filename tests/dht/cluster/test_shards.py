@@ -5,8 +5,6 @@ The first letter of a node's name is the name of its shard.
 
 import shutil
 
-import pytest
-from support.programs import DHT
 from support.timeouts import STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -108,25 +106,3 @@ def test_a_recovered_shard_reports_that_it_waits_for_the_others(nodes):
     nodes.start("b1")
     nodes.write("a3", "apples", 7)
     assert nodes.request("b1", "GET", "apples") == b"7"
-
-
-def test_a_cluster_grows_once_all_members_are_upgraded(older, nodes):
-    nodes.program = str(older / "dht")
-    if b"--shard " in nodes.run("serve", "--help").stdout:
-        pytest.skip("needs an older dht without shards")
-    nodes.form_with_data()
-    nodes.program = DHT
-    for name in "abc":
-        if name == "c":
-            nodes.transfer("a")
-            nodes.add_to_shard("x1", "b")
-            nodes.await_log("x1", "runs a version without shards, or is unreachable")
-        nodes.stop(name)
-        nodes.add(name, None)
-        until(lambda: nodes.sharding("a", "STATUS")["shards"][0]["tolerated_failures"], "three voters")
-    nodes.await_log("x1", "created shard x")
-    operate(nodes, "c", "DRAIN main")
-    assert nodes.request("x1", "GET", "apples") == b"5"
-    nodes.program = str(older / "dht")
-    nodes.start_with("old", nodes.joining("x1"))
-    nodes.await_log("x1", "cannot join, because it runs a version without shards")

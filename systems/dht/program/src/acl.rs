@@ -122,8 +122,7 @@ impl AclOptions {
         let Some(json) = &self.acl_users else { return Ok(()) };
         let mut lines: Vec<Vec<String>> = serde_json::from_str(json).map_err(|_| "--acl-users is invalid")?;
         for (name, rules) in lines.iter_mut().filter_map(|line| line.split_first_mut()) {
-            // Convert password hashes to lower case. Earlier releases accepted upper case here, and their configuration files
-            // must keep working.
+            // ACL rules need hashes in lower case, but a configuration file may have either case.
             rules
                 .iter_mut()
                 .filter(|rule| rule.starts_with('#'))

@@ -15,10 +15,6 @@ pub(crate) struct CoreSettings {
     current: Settings,
     /// Set if the service's copy of the values in effect is outdated.
     pub(crate) has_changed: bool,
-    /// Set while a member of the shard is known to run a release without idempotent producers.
-    pub(super) refuses_producers: bool,
-    /// Set while a member of the shard might run a release that cannot apply `Effect::Move`.
-    pub(super) logs_whole_values: bool,
     has_other_nodes: bool,
     /// The value of `Testing::small_bytes_max`.
     pub(crate) small_bytes_max: Option<usize>,
@@ -30,8 +26,6 @@ impl CoreSettings {
             node: Settings::default(),
             current: Settings { limits, ..Settings::default() },
             has_changed: false,
-            refuses_producers: false,
-            logs_whole_values: false,
             has_other_nodes,
             small_bytes_max: None,
         }
@@ -57,10 +51,10 @@ impl CoreSettings {
             store.databases.track(limits.policy.tracking());
             store.hll_sparse_max = encoding.hll_sparse_max();
             store.stream_chunk_max = encoding.stream_chunk_max();
-            store.message_window = (!self.refuses_producers).then_some(settings.message_window);
+            store.message_window = settings.message_window;
             store.has_other_nodes = self.has_other_nodes;
             store.whole_bytes_max =
-                (!self.logs_whole_values).then_some(self.small_bytes_max.unwrap_or(WHOLE_BYTES_MAX));
+                self.small_bytes_max.unwrap_or(WHOLE_BYTES_MAX);
             store.programs.interpreter.set_memory_max(settings.scripts.memory_max);
             store.users.context = rule_context(settings.logins.grants_all_channels);
         }

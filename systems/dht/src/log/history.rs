@@ -63,8 +63,8 @@ impl History {
         })
     }
 
-    /// Inserts this history into a record, between the byte for its kind and its archive. An archive is read from its end, so a release that
-    /// has no histories still reads the record.
+    /// Inserts this history into a record, between the byte for its kind and its archive. An archive is read from its end, so records with
+    /// and without a history are read alike.
     pub(crate) fn insert_into(&self, mut record: Vec<u8>) -> Vec<u8> {
         let history = archive::encode(self);
         let mut prefix = [&MARKER[..], &(history.len() as u64).to_le_bytes(), &history].concat();

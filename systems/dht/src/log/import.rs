@@ -103,7 +103,7 @@ impl Loader {
         // All stores get the same seed and thus hash keys alike, which lets `swap_tables` exchange their tables.
         self.stores.entry(database).or_insert_with(|| {
             let mut store = Store::whole(Seed::new(self.now.micros()));
-            store.message_window = Some(self.window);
+            store.message_window = self.window;
             store.into()
         });
         Ok(())

@@ -44,12 +44,6 @@ pub struct MemberView {
     pub is_reachable: bool,
     /// Whether connections to the member are made without TLS, because either the member or this node is known not to offer TLS.
     pub is_plain: bool,
-    /// Whether the member runs a version with stored settings. It is `None` until this node has had a link to the member.
-    pub stores_settings: Option<bool>,
-    /// Whether the member ran a version without idempotent producers when this node last had a link to it.
-    pub lacks_producers: bool,
-    /// Whether the member could apply `Effect::Move` when this node last had a link to it. It is false before the first link.
-    pub(crate) applies_moves: bool,
     pub is_disk_full: bool,
     pub is_disk_hung: bool,
     /// If the member's disk is slow, the time in which a write becomes durable.

@@ -139,10 +139,8 @@ impl Joining {
             format!("a new cluster forms only when all nodes in --join are running and at most one has keys (their link addresses are {seeds}), but {obstacle}")
         });
         forming.or_else(|| shards.search.explain(&shards.maps)).unwrap_or_else(|| {
-            let version =
-                if shards.maps.are_seeds_members() { "" } else { ", or it runs a version without shards" };
             format!(
-                "no node with a cluster answers at the link address of --join ({seeds}){version}; \
+                "no node with a cluster answers at the link address of --join ({seeds}); \
                  --join needs a node's --port, not the port that CLUSTER NODES lists"
             )
         })
@@ -284,6 +282,26 @@ impl Joining {
                 "this node creates no cluster while a node with a different cluster key dials it; {advice}"
             ));
         }
+    }
+
+    /// Handles a node whose release is too old. If this node was to join that node's cluster, it stops instead of creating a second one.
+    pub(super) fn on_unsupported_release(
+        &self,
+        status: &Status,
+        dialled: Option<&Address>,
+        raft: &Raft,
+        reporter: &mut Reporter,
+    ) -> Result<(), Exit> {
+        let why = format!(
+            "the node at {} runs release 0.1.4 or earlier, which this release cannot work with: upgrade all nodes to 0.1.6 first",
+            status.endpoint
+        );
+        let is_seed = dialled.is_some_and(|address| self.seeds.contains(address));
+        if raft.member_list().is_empty() && (is_seed || status.expects_member) {
+            return Err(Exit::Fail(format!("cannot join the cluster, because {why}")));
+        }
+        reporter.warn_once(format!("a link was refused, because {why}"));
+        Ok(())
     }
 
     pub(super) fn on_refused(

@@ -38,7 +38,7 @@ struct Link {
     is_preferred: bool,
     /// The other node belongs to this cluster, but its log has diverged from this node's. `node` is then `None`.
     has_diverged: bool,
-    /// This is `None` if the other node runs a release that does not send its time.
+    /// This is `None` until the first status has arrived.
     clock: Option<ClockOffset>,
 }
 

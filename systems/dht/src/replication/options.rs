@@ -1,7 +1,7 @@
 //! Compares this node's options with those of the other nodes. Some options should be the same everywhere, because any node may become the
 //! leader.
 
-use super::{Raft, Reporter, Status};
+use super::{Reporter, Status};
 use crate::config::replication::Replication;
 use dht_data::config::settings::Settings;
 use dht_data::config::stored_settings::StoredSettings;
@@ -11,8 +11,6 @@ pub(super) struct Options {
     /// The names and values of the options that should be the same on all nodes. Stored settings are left out, because they differ between
     /// nodes only while a change is being replicated.
     compared: Vec<(String, String)>,
-    /// Whether the shard has ever stored a setting.
-    has_stored_settings: bool,
 }
 
 impl Options {
@@ -38,20 +36,11 @@ impl Options {
 
     pub(super) fn new(mut effective: Vec<(String, String)>, stored: Option<&StoredSettings>) -> Self {
         effective.retain(|(name, _)| !stored.is_some_and(|stored| stored.contains(name)));
-        Self { compared: effective, has_stored_settings: stored.is_some() }
+        Self { compared: effective }
     }
 
     pub(super) fn compared(&self) -> impl Iterator<Item = (String, String)> {
         self.compared.iter().cloned()
-    }
-
-    /// Returns a feature that this shard uses, and that the sender of `status` lacks. Such a node must not become a member.
-    pub(super) fn missing_feature(&self, status: &Status, raft: &Raft) -> Option<&'static str> {
-        if status.shard_name().is_none() && raft.stored_map().is_some() {
-            Some("shards")
-        } else {
-            (self.has_stored_settings && !status.stores_settings()).then_some("stored settings")
-        }
     }
 
     /// Describes each option that another node has set differently.

@@ -24,8 +24,7 @@ pub(super) const CONTROL: u8 = 2;
 /// The first byte of the message that a node sends while its core 0 is busy with a long command. This byte is followed by the node's
 /// `process_id`.
 pub(super) const BUSY: u8 = 3;
-/// The first byte of a message in which a leader informs its followers about other shards. The message is sent only to members that support
-/// shards.
+/// The first byte of a message in which a leader informs its followers about other shards.
 pub(super) const RELAY: u8 = 4;
 
 #[derive(Archive, Serialize, Deserialize, Debug)]
@@ -81,8 +80,7 @@ pub(super) struct Status {
     /// The sender has dialled this link because its member list has a member at the receiver's address.
     pub(super) expects_member: bool,
     /// The highest member number in the last status that the sender has received on this link. It proves that the sender was still running
-    /// after the member with that number was admitted, which lets the leader ignore stale requests to join. Older releases have padding in
-    /// place of this field, and so send 0.
+    /// after the member with that number was admitted, which lets the leader ignore stale requests to join.
     pub(super) last_node_seen: u16,
     /// If the sender has accepted this link, this is the IP address from which the receiver has dialled. A node that listens on a wildcard
     /// address learns its own host from this field.
@@ -100,7 +98,7 @@ pub(super) struct Status {
     pub(super) checksum: Option<(u64, u64)>,
 }
 
-/// A node's report on its own condition. A release without such reports has the default value.
+/// A node's report on its own condition. An unreachable node has the default value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Health {
     pub(super) is_disk_hung: bool,
@@ -108,7 +106,7 @@ pub(super) struct Health {
     pub(super) slow_disk_ms: Option<u64>,
     /// The node lacks data, or is still catching up with the leader.
     pub(super) is_syncing: bool,
-    /// The members to which the node has a link.
+    /// The members to which the node has a link, if they are known.
     pub(super) links: Option<Vec<u16>>,
 }
 
@@ -126,9 +124,8 @@ impl Status {
     const CLUSTER_CLIENT_PORT: &str = "cluster-client-port";
     const SENTINEL_PORT: &str = "sentinel-port";
     const SHARD: &str = "shard";
-    const STORED_SETTINGS: &str = "stored-settings";
-    const PRODUCERS: &str = "idempotent-producers";
-    const MOVES: &str = "moved-values";
+    /// The kinds of log records that the sender can apply. Release 0.1.6 uses each only if all members announce it.
+    const FEATURES: [&str; 3] = ["stored-settings", "idempotent-producers", "moved-values"];
 
     /// Returns the entries of `options` that describe only this node.
     pub(super) fn own_options(config: &Replication) -> impl Iterator<Item = (String, String)> {
@@ -138,11 +135,9 @@ impl Status {
             (Self::CLUSTER_CLIENT_PORT, config.cluster_client_port.map(|at| at.port().to_string())),
             (Self::SENTINEL_PORT, config.sentinel_port.map(|at| at.port().to_string())),
             (Self::SHARD, Some(config.shard.as_deref().unwrap_or_default().to_owned())),
-            (Self::STORED_SETTINGS, Some(String::new())),
-            (Self::PRODUCERS, Some(String::new())),
-            (Self::MOVES, Some(String::new())),
         ];
-        parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        let features = Self::FEATURES.map(|name| (name, Some(String::new())));
+        parts.into_iter().chain(features).filter_map(|(name, value)| Some((name.to_owned(), value?)))
     }
 
     /// Returns the entries of `options` that describe the current state of this node. The methods below read them.
@@ -220,27 +215,52 @@ impl Status {
         self.option(Self::CLUSTER_CLIENT_PORT)?.parse().ok()
     }
 
-    /// Whether the sender understands the log's records of stored settings.
-    pub(super) fn stores_settings(&self) -> bool {
-        self.option(Self::STORED_SETTINGS).is_some()
-    }
-
-    /// Whether the sender cannot apply the effects on the idempotent producers of streams.
-    pub(super) fn lacks_producers(&self) -> bool {
-        self.option(Self::PRODUCERS).is_none()
-    }
-
-    /// Whether the sender can apply `Effect::Move`.
-    pub(super) fn applies_moves(&self) -> bool {
-        self.option(Self::MOVES).is_some()
+    /// Whether the sender runs release 0.1.4 or earlier, which cannot apply all that this release logs. The status of release 0.1.5
+    /// cannot be told from that of 0.1.6.
+    pub(super) fn is_from_unsupported_release(&self) -> bool {
+        Self::FEATURES.iter().any(|feature| self.option(feature).is_none())
     }
 
     pub(super) fn sentinel_port(&self) -> Option<u16> {
         self.option(Self::SENTINEL_PORT)?.parse().ok()
     }
 
-    /// Returns the sender's `--shard`, which is empty if it has none. Returns `None` if the sender runs a version without shards.
-    pub(super) fn shard_name(&self) -> Option<&str> {
-        self.option(Self::SHARD)
+    /// Returns the sender's `--shard`, which is empty if it has none.
+    pub(super) fn shard_name(&self) -> &str {
+        self.option(Self::SHARD).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(options: impl Iterator<Item = (String, String)>) -> Status {
+        Status {
+            process: 1,
+            disk: 1,
+            endpoint: Endpoint { host: String::new(), port: 1, link_port: 2 },
+            member_list: MemberList::default(),
+            is_joining: false,
+            expects_member: false,
+            last_node_seen: 0,
+            seen_from: None,
+            is_disk_full: false,
+            election_timeout_us: 0,
+            options: options.collect(),
+            applied: 0,
+            log_end: (0, 0),
+            checksum: None,
+        }
+    }
+
+    #[test]
+    fn a_release_is_recognized_by_the_features_that_it_announces() {
+        let is_refused = |names: &str| {
+            status(names.split(' ').map(|name| (name.to_owned(), String::new()))).is_from_unsupported_release()
+        };
+        assert!(is_refused("maxmemory"));
+        assert!(is_refused("shard stored-settings idempotent-producers"), "release 0.1.4");
+        assert!(!is_refused("shard stored-settings idempotent-producers moved-values"), "release 0.1.6");
     }
 }

@@ -4,7 +4,6 @@
 //! that is due next. No state is kept between steps, so a new leader continues where its predecessor stopped.
 
 use super::health::HealthMonitor;
-use super::options::Options;
 use super::{Links, Raft, Reporter, Status};
 use crate::membership::member_list::{Member, MemberList};
 use crate::message::DhtContext;
@@ -21,7 +20,6 @@ pub(super) fn next_member_list(
     group: &Members,
     raft: &Raft,
     links: &Links,
-    options: &Options,
     reporter: &mut Reporter,
 ) -> MemberList {
     let mut member_list = raft.member_list().clone();
@@ -41,12 +39,6 @@ pub(super) fn next_member_list(
         let Status { disk, last_node_seen, .. } = *status;
         let endpoint = status.endpoint.clone();
         if member_list.member_with_disk(disk).is_some() {
-            continue;
-        }
-        if let Some(feature) = options.missing_feature(status, raft) {
-            reporter.warn_once(format!(
-                "the node at {endpoint} cannot join, because it runs a version without {feature}: upgrade it"
-            ));
             continue;
         }
         let is_full = member_list.members.iter().filter(|member| !member.is_leaving).count() >= MEMBERS_MAX;

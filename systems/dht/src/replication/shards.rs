@@ -111,7 +111,7 @@ impl Shards {
     pub(super) fn may_join_without_seeds(&self, status: &Status) -> bool {
         self.maps.newest().is_none()
             && self.role.now() >= peers::REDIAL_TICKS
-            && self.maps.given_name().is_none_or(|name| status.shard_name() == Some(name))
+            && self.maps.given_name().is_none_or(|name| status.shard_name() == name)
     }
 
     /// See [`Search::replace_lost_shard`].

@@ -148,11 +148,7 @@ impl Transfers {
                 .placement
                 .iter()
                 .for_each(|placement| send(SnapshotPart::Record(placement.record())));
-            // A release without histories reports no health either.
-            if links.status_of(node).is_some_and(|status| status.health().links.is_some()) {
-                let part = SnapshotPart::Record(raft.entries.history.insert_into(vec![record::MEMBERSHIP]));
-                links.send(link, &Control::Snapshot { number, part }, cx);
-            }
+            send(SnapshotPart::Record(raft.entries.history.insert_into(vec![record::MEMBERSHIP])));
             self.begun += 1;
             reporter.inform(&format!("sending a snapshot to node {node}"));
         }

@@ -20,7 +20,7 @@ pub const WHOLE_BYTES_MAX: usize = 64 * 1024;
 /// All stores of a node give the same answer.
 pub(super) fn is_allowed(entry: &Entry<'_>, slots: [Slot; 2], store: &Store) -> bool {
     let bytes = entry.object().map_or_else(|| entry.as_bytes().len(), Object::bytes);
-    store.whole_bytes_max.is_some_and(|max| bytes > max)
+    bytes > store.whole_bytes_max
         && (slots[0] == slots[1] || !store.has_other_nodes)
         && !slots.iter().any(|slot| store.moving.outgoing_slots.contains(slot.number()))
 }
@@ -76,7 +76,6 @@ mod tests {
     /// Returns the effects of renaming a string.
     fn rename(length: usize, prepare: impl FnOnce(&mut Store)) -> Vec<u8> {
         let mut stores = Stores::from(Store::whole(Seed::new(0)));
-        stores[0].whole_bytes_max = Some(WHOLE_BYTES_MAX);
         prepare(&mut stores[0]);
         let mut journal = Journal::new(Durability::Batch);
         let mut keyspace = Keyspace::new(&mut stores, &mut journal, BEFORE_ANY_EXPIRY);
@@ -95,7 +94,6 @@ mod tests {
         };
         assert!(rename(large, |store| send(store, b"other")).len() < 50);
         assert!(rename(large - 1, |_| {}).len() > large);
-        assert!(rename(large, |store| store.whole_bytes_max = None).len() > large);
         assert!(rename(large, |store| store.has_other_nodes = true).len() > large);
         assert!(rename(large, |store| send(store, b"from")).len() > large);
         assert!(rename(large, |store| send(store, b"to")).len() > large);

@@ -1,6 +1,7 @@
 //! Everything that is kept about the keys of one core's slots. A store can move to another core, and a command on all keys borrows all
 //! stores.
 
+use crate::keyspace::moves::WHOLE_BYTES_MAX;
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::eviction_policy::EvictionPolicy;
@@ -87,10 +88,10 @@ pub struct Store {
     pub hll_sparse_max: usize,
     /// The value of `stream-node-max-entries`.
     pub stream_chunk_max: usize,
-    /// The window of new streams. It is `None` while another node runs a release that cannot apply the effects of idempotent producers.
-    pub message_window: Option<MessageWindow>,
-    /// Larger values are logged as [moves](super::moves). It is `None` unless all nodes of the shard are known to understand those.
-    pub whole_bytes_max: Option<usize>,
+    /// The window of new streams.
+    pub message_window: MessageWindow,
+    /// Larger values are logged as [moves](super::moves).
+    pub whole_bytes_max: usize,
     /// Whether this is one of several static nodes, which may own other slots after a restart.
     pub has_other_nodes: bool,
     pub(super) garbage: Garbage,
@@ -212,8 +213,8 @@ impl Store {
             hash_seed: seed.stream("fields").next_u64(),
             hll_sparse_max: EncodingParameters::default().hll_sparse_max(),
             stream_chunk_max: EncodingParameters::default().stream_chunk_max(),
-            message_window: Some(MessageWindow::STANDARD),
-            whole_bytes_max: None,
+            message_window: MessageWindow::STANDARD,
+            whole_bytes_max: WHOLE_BYTES_MAX,
             has_other_nodes: false,
             garbage: Garbage::default(),
         }

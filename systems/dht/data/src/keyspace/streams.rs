@@ -21,7 +21,7 @@ pub(crate) struct StreamEditor<'a, 'j> {
     /// The value of `stream-node-max-entries`.
     pub(crate) chunk_max: usize,
     /// See `Store::message_window`.
-    default_window: Option<MessageWindow>,
+    default_window: MessageWindow,
 }
 
 impl StreamEditor<'_, '_> {
@@ -102,19 +102,13 @@ impl StreamEditor<'_, '_> {
         Some(count)
     }
 
-    /// Whether all nodes can apply the effects on windows, messages and totals. The methods that log them must not be called otherwise.
-    pub(crate) fn may_track_producers(&self) -> bool {
-        self.default_window.is_some() || self.stream.producers().is_some()
-    }
-
     /// Gives the configured window to a stream that this editor has just created.
     #[inline]
     pub(crate) fn configure_if_new(&mut self) {
         if self.journal.is_new
-            && let Some(window) = self.default_window
-            && window != MessageWindow::STANDARD
+            && self.default_window != MessageWindow::STANDARD
         {
-            self.set_window(window);
+            self.set_window(self.default_window);
         }
     }
 

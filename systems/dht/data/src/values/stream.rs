@@ -43,7 +43,7 @@ pub struct Stream {
     entries: Entries,
     counters: Counters,
     groups: Tree<Group>,
-    /// `None` until the stream gets a window or an idempotent producer. Until then, earlier releases can read the stream.
+    /// `None` until the stream gets a window or an idempotent producer.
     producers: Option<Box<Producers>>,
 }
 

@@ -42,8 +42,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Returns the shard map of the first node that answers. Returns `None` if that node is still joining, or if it runs a release that
-    /// does not support sharding.
+    /// Returns the shard map of the first node that answers. Returns `None` if that node is still joining.
     pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, NodeError> {
         self.first_answer(|nodes, address| match nodes.call(address, &["SHARDING", "STATUS"], TIMEOUT)? {
             Ok(map) => Ok(Some(map)),
@@ -81,7 +80,7 @@ impl<'a> Nodes<'a> {
                     ExitError::unreadable(error.split_once(' ').unwrap_or_default().1)
                 }
                 Refusal::General(Detail::UnknownCommand) => {
-                    failed("this version of the server has no shards: upgrade all nodes first".to_owned())
+                    failed("the server has no shards: it is not a replicated node of dht 0.1.6 or later".to_owned())
                 }
                 _ => failed(error.trim_start_matches("ERR ").to_owned()),
             };

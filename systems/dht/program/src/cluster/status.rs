@@ -32,17 +32,12 @@ pub(super) struct Member {
     role: String,
     pub(super) reachable: bool,
     disk_full: bool,
-    /// Earlier releases do not report this field and the next five.
-    #[serde(default)]
     disk_hung: bool,
     slow_disk_ms: Option<u64>,
     clock_error_seconds: Option<i64>,
-    #[serde(default)]
     syncing: bool,
-    #[serde(default)]
     diverged: bool,
     /// The members to which this member has no link.
-    #[serde(default)]
     unlinked: Vec<u16>,
     data_differs: bool,
     different_options: Vec<String>,
@@ -267,7 +262,7 @@ mod tests {
         let member = |(node, word): (u16, &str)| {
             json!({
                 "node": node, "address": format!("db:{node}"), "role": word.trim_end_matches(['!', '~', '#', '+', '/']),
-                "reachable": !word.ends_with('!'), "disk_full": false, "data_differs": false,
+                "reachable": !word.ends_with('!'), "disk_full": false, "data_differs": false, "diverged": false,
                 "disk_hung": word.ends_with('#'), "syncing": word.ends_with('+'),
                 "unlinked": Vec::from_iter(word.ends_with('/').then_some(2)),
                 "different_options": [], "index": if word.ends_with('~') { 1 } else { 5000 },

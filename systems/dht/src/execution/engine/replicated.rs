@@ -53,9 +53,6 @@ impl Engine {
 
     /// Handles a new `View`, which reports the current leader and term. Returns whether this node has stopped being the leader.
     pub(crate) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) -> bool {
-        self.settings.refuses_producers = view.members.iter().any(|member| member.lacks_producers);
-        self.settings.logs_whole_values = !view.members.iter().all(|member| member.applies_moves);
-        self.settings.pass_to(&mut self.data.stores);
         let is_deposed = self.role.replicated_mut().is_some_and(|state| state.set_view(view));
         if is_deposed {
             // Send the pending effects before the journal gets the new role, so that they are labelled with the old term.

@@ -200,7 +200,6 @@ impl Reception {
         if !part.ends_chunk {
             return Ok(());
         }
-        check_followers(&self.chunk, step.store())?;
         import(&take(&mut self.chunk), step)
     }
 
@@ -256,16 +255,6 @@ fn check_memory(memory: u64, step: &Step<'_>) -> Result<(), Refusal> {
     step.core.memory.check(step.core.data, memory).map_err(|_| Refusal::NoMemory)
 }
 
-/// Refuses the effects that would make a follower of an earlier release exit. The remainder of a release is not checked, because the source
-/// no longer serves its slots.
-fn check_followers(mut effects: &[u8], store: &Store) -> Result<(), Refusal> {
-    let is_unknown = |effect| matches!(effect, Effect::OnStream(effect) if effect.concerns_producers());
-    if store.message_window.is_none() && core::iter::from_fn(|| Effect::read(&mut effects)).any(is_unknown) {
-        return Err(Refusal::InvalidData);
-    }
-    Ok(())
-}
-
 /// Logs effects of the current import, and applies them to the staging stores, which hold the imported keys until the slots are activated.
 fn import(effects: &[u8], step: &mut Step<'_>) -> Result<(), Refusal> {
     if !is_importable(effects, &step.ownership().import.as_ref().expect("there is an import").slots) {
@@ -276,25 +265,4 @@ fn import(effects: &[u8], step: &mut Step<'_>) -> Result<(), Refusal> {
         .write(&mut encoded);
     step.log(encoded);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use dht_data::config::message_window::MessageWindow;
-    use dht_data::keyspace::effect::streams::StreamEffect;
-    use machine::Seed;
-
-    #[test]
-    fn shard_with_an_older_member_imports_only_streams_without_producers() {
-        let mut plain = Vec::new();
-        Effect::OnStream(StreamEffect::Trim(1)).write(&mut plain);
-        let mut idempotent = plain.clone();
-        Effect::OnStream(StreamEffect::Window(MessageWindow::STANDARD)).write(&mut idempotent);
-        let mut store = Store::whole(Seed::new(1));
-        assert!(check_followers(&idempotent, &store).is_ok());
-        store.message_window = None;
-        assert!(check_followers(&plain, &store).is_ok());
-        assert!(matches!(check_followers(&idempotent, &store), Err(Refusal::InvalidData)));
-    }
 }

@@ -108,6 +108,13 @@ impl Replica {
 
     pub(super) fn on_status(&mut self, conn: ConnId, status: Status, cx: &mut impl DhtContext) {
         let dialled = self.links.dialled_address(conn).cloned();
+        if status.is_from_unsupported_release() {
+            let Self { joining, raft, reporter, .. } = self;
+            if let Err(exit) = joining.on_unsupported_release(&status, dialled.as_ref(), raft, reporter) {
+                self.exit(exit, cx);
+            }
+            return self.close_link(conn, cx);
+        }
         let is_this_node = status.process == self.links.process;
         self.on_answer(dialled.as_ref(), is_this_node, cx);
         if is_this_node {
@@ -203,8 +210,8 @@ impl Replica {
             return;
         }
         let members = self.raft.group.members();
-        let Self { raft, links, options, reporter, .. } = self;
-        let member_list = reconfiguration::next_member_list(&members, raft, links, options, reporter);
+        let Self { raft, links, reporter, .. } = self;
+        let member_list = reconfiguration::next_member_list(&members, raft, links, reporter);
         if member_list != *self.raft.member_list() {
             self.raft.propose_member_list(member_list, cx);
         } else if member_list.member(self.raft.me()).is_some_and(|me| me.is_leaving)

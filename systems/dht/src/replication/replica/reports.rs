@@ -110,15 +110,6 @@ impl Replica {
                 snapshot_bytes: self.transfers.transferred_bytes(member.node),
                 different_options: status.map(|status| self.options.differences(status)).unwrap_or_default(),
                 is_plain: self.links.is_plain(member.node),
-                stores_settings: match status {
-                    _ if is_me => Some(true),
-                    Some(status) => Some(status.stores_settings()),
-                    None => known.and_then(|known| known.stores_settings),
-                },
-                lacks_producers: status
-                    .map_or(known.is_some_and(|known| known.lacks_producers), Status::lacks_producers),
-                applies_moves: is_me
-                    || status.map_or(known.is_some_and(|known| known.applies_moves), Status::applies_moves),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.health.is_disk_full

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub(in crate::replication) struct Awareness {
     /// This node's `--shard`, which is empty if it has none.
     own_name: Box<str>,
-    /// The `--shard` of each other member whose last status showed that it supports shards.
+    /// The `--shard` of each other member that has sent a status.
     pub(super) names: BTreeMap<u16, String>,
     /// The newest shard in the stored map.
     last_shard: Option<ShardId>,
@@ -46,24 +46,21 @@ impl Awareness {
         raft.member_list().members.iter().find(|member| !is_aware(member.node))
     }
 
-    /// Records whether a member supports shards, its `--shard`, and how much of the log it has applied.
+    /// Records a member's `--shard`, and how much of the log it has applied.
     pub(crate) fn on_status(&mut self, status: &Status) {
         let Some(member) = status.member_list.member_with_disk(status.disk) else { return };
         self.applied.insert(member.node, status.applied);
-        match status.shard_name() {
-            Some(name) => self.names.insert(member.node, name.to_owned()),
-            None => self.names.remove(&member.node),
-        };
+        self.names.insert(member.node, status.shard_name().to_owned());
     }
 
-    /// Returns the `--shard` of a member, or `None` if the member is not known to support shards.
+    /// Returns the `--shard` of a member, or `None` if the member has sent no status yet.
     fn name_of(&self, node: u16, raft: &Raft) -> Option<&str> {
         if node == raft.me() { Some(&self.own_name) } else { self.names.get(&node).map(String::as_str) }
     }
 
-    /// If no map has been stored yet, returns a member that is not known to support shards. Such a member might not understand a map, so
-    /// the first map cannot be stored while there is one.
-    pub(super) fn member_without_shards<'a>(&self, raft: &'a Raft) -> Option<&'a Member> {
+    /// If no map has been stored yet, returns a member whose `--shard` is unknown. The name of this shard may depend on it, so
+    /// the first map cannot be stored while there is such a member.
+    pub(super) fn member_with_unknown_name<'a>(&self, raft: &'a Raft) -> Option<&'a Member> {
         let members = &raft.member_list().members;
         members.iter().find(|member| raft.stored_map().is_none() && self.name_of(member.node, raft).is_none())
     }

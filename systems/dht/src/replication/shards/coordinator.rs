@@ -110,7 +110,7 @@ impl Coordination {
         self.continue_succession(&mut map, leaders);
         let must_store_name = old.epoch == 0
             && awareness.proposed_name(raft).is_some()
-            && awareness.member_without_shards(raft).is_none();
+            && awareness.member_with_unknown_name(raft).is_none();
         let has_changed = matches!(&map, Cow::Owned(new) if *new != *old);
         if (has_changed || must_store_name) && !self.propose(map.into_owned(), leaders, raft, cx) {
             progress.into_iter().for_each(|progress| self.on_move_progress(progress));
@@ -198,9 +198,9 @@ fn register(
         }
         map.to_mut().remove(name)?;
     }
-    if let Some(member) = awareness.member_without_shards(raft) {
+    if let Some(member) = awareness.member_with_unknown_name(raft) {
         return Err(format!(
-            "node {} at {} runs a version without shards, or is unreachable: upgrade, start or remove it",
+            "node {} at {} is unreachable: start or remove it",
             member.node, member.endpoint
         ));
     }

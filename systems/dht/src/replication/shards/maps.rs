@@ -108,7 +108,7 @@ impl Maps {
         }
         self.own = Some(ShardId::FIRST);
         let name = awareness.proposed_name(raft).unwrap_or(DEFAULT_NAME).to_owned();
-        if now >= START_UP_TICKS && awareness.member_without_shards(raft).is_none() {
+        if now >= START_UP_TICKS && awareness.member_with_unknown_name(raft).is_none() {
             self.wrong_name(&name).into_iter().for_each(|sentence| reporter.warn_once(sentence));
         }
         let map = ShardMap::of_first_shard(name, raft.member_list().cluster, state.members.clone());

@@ -115,10 +115,7 @@ impl Gateway<'_> {
     fn check_login(&self, session: &Session, login: &[u8]) -> Option<(Arc<User>, PasswordHash)> {
         let mut parts = login.splitn(2, |byte| *byte == 0);
         let user = self.clients.users.get(parts.next()?)?;
-        let Some(hash) = parts.next() else {
-            return user.is_enabled.then(|| (user.clone(), PasswordHash::default()));
-        };
-        let password = PasswordHash::parse(hash).ok()?;
+        let password = PasswordHash::parse(parts.next()?).ok()?;
         // A pipe that repeats its preamble stays logged in even if its password has been removed, just as a direct client does.
         let is_unchanged = !session.must_authenticate()
             && Arc::ptr_eq(user, &session.info.user)

@@ -7,11 +7,10 @@
 //! leader to end the pipe after its last reply.
 //!
 //! `login` is the client's user name, a NUL, and the hash of its password. The leader checks the hash, because the users of a follower may
-//! be out of date. A follower that runs a version without ACLs sends only the name.
+//! be out of date.
 //!
 //! A [pipe to a shard](crate::clients::relay) begins in the same way, but `member` is the opening node's *disk ID*, the random number that
 //! identifies its data directory. That node may not know the shard's current term, so the token of such a pipe does not depend on the term.
-//! Such a token never expires, so it is accepted only together with a password hash.
 
 use crate::clients::relay::Settings;
 use crate::clients::session::Session;

@@ -185,7 +185,6 @@ impl Addition<'_> {
         is_replay: bool,
         editor: &mut StreamEditor<'_, '_>,
     ) -> Result<Id> {
-        let is_tracked = idempotence::check_support(editor, is_replay)?;
         let mut digest = [0; 16];
         let message = idempotence.message(self.words, &mut digest);
         let original = if is_replay {
@@ -201,10 +200,8 @@ impl Addition<'_> {
             return Ok(id);
         }
         let id = self.apply(editor)?;
-        if is_tracked {
-            editor.remember(message, id);
-            editor.forget_expired(self.now_ms, FORGOTTEN_MAX);
-        }
+        editor.remember(message, id);
+        editor.forget_expired(self.now_ms, FORGOTTEN_MAX);
         Ok(id)
     }
 }

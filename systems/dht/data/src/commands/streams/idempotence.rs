@@ -71,16 +71,6 @@ fn digest_of(words: &[&[u8]]) -> [u8; 16] {
     (u128::from(sums[0] ^ high) | u128::from(sums[1] ^ low) << 64).to_le_bytes()
 }
 
-/// Returns whether the stream can track producers. If it cannot, a client gets an error, whereas a replay continues without them.
-pub(super) fn check_support(editor: &StreamEditor<'_, '_>, is_replay: bool) -> Result<bool> {
-    if editor.may_track_producers() || is_replay {
-        Ok(editor.may_track_producers())
-    } else {
-        Err("ERR all nodes of the cluster must be upgraded before streams can have idempotent producers"
-            .into())
-    }
-}
-
 /// Lets `edit` change the producers of an existing stream, and replies with OK.
 fn edit_producers(
     args: &Args<'_>,
@@ -92,9 +82,7 @@ fn edit_producers(
     if !keyspace.exists(key) {
         return Err(Error::NO_SUCH_KEY);
     }
-    let is_replay = keyspace.is_replay();
-    keyspace
-        .edit_stream(key, |editor| if check_support(editor, is_replay)? { edit(editor) } else { Ok(()) })??;
+    keyspace.edit_stream(key, edit)??;
     reply.ok();
     Ok(())
 }

@@ -91,11 +91,6 @@ pub enum List<'a, T> {
 }
 
 impl<'a> StreamEffect<'a> {
-    /// Whether the effect concerns idempotent producers, which earlier releases cannot decode.
-    pub fn concerns_producers(&self) -> bool {
-        matches!(self, Self::Window(_) | Self::Remember { .. } | Self::Forget | Self::Totals(_))
-    }
-
     pub(super) fn write(&self, into: &mut Vec<u8>) {
         match *self {
             Self::Add { id, words } => write(ADD, (id, words), into),

@@ -113,7 +113,7 @@ fn fill_producers(stream: &mut StreamEditor<'_, '_>, decoded: &DecodedStream, no
     let DecodedStream { window, messages, message_ids, totals, .. } = decoded;
     let is_unused =
         *window == MessageWindow::STANDARD && message_ids.is_empty() && *totals == Totals::default();
-    if is_unused || !stream.may_track_producers() {
+    if is_unused {
         return;
     }
     stream.set_window(*window);
