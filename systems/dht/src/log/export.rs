@@ -7,6 +7,7 @@ mod salvage;
 mod shards;
 mod stream_requests;
 
+use core::fmt::NumBuffer;
 use crate::log::flushes::Flushes;
 use crate::log::loader::Loader;
 use crate::log::recovery::Recovery;
@@ -30,8 +31,8 @@ pub fn write_set(into: &mut Vec<u8>, key: &[u8], value: &[u8], expiry: Option<Wa
     match expiry {
         None => write_request(into, &[b"SET", key, value]),
         Some(at) => {
-            let mut digits = itoa::Buffer::new();
-            let millis = digits.format(at.millis());
+            let mut digits = NumBuffer::new();
+            let millis = at.millis().format_into(&mut digits);
             write_request(into, &[b"SET", key, value, b"PXAT", millis.as_bytes()]);
         }
     }

@@ -334,6 +334,7 @@ impl Commands {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
     use super::*;
 
     const ID: &str = "0123456789012345678901234567890123456789";
@@ -387,7 +388,7 @@ mod tests {
     #[test]
     fn truncated_snapshot_is_a_fault() {
         for snapshot in (0..RDB.len()).flat_map(|length| framings(&RDB[..length])) {
-            assert!(matches!(decode(&snapshot, 7), Err(Fault::Data(_))));
+            assert_matches!(decode(&snapshot, 7), Err(Fault::Data(_)));
         }
     }
 }

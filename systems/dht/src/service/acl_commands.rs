@@ -1,5 +1,6 @@
 //! The ACL commands that need the connection or the process. Pool threads read and write the ACL file.
 
+use data_encoding::HEXLOWER;
 use super::node::Node;
 use super::submission::submit_shard_change;
 use crate::clients::Clients;
@@ -7,7 +8,6 @@ use crate::clients::session::Session;
 use crate::execution::engine::Engine;
 use crate::message::DhtContext;
 use dht_data::acl::file;
-use dht_data::acl::user::hexadecimal;
 use dht_data::commands::acl_rules::rule_context;
 use dht_data::commands::args::Args;
 use dht_data::commands::describe::list_category;
@@ -54,7 +54,7 @@ pub(super) fn execute(
         AclCommand::GeneratePassword { digits } => {
             let bytes =
                 (node.config.acl.random)().ok_or("ERR this server has no source of secure random numbers")?;
-            clients.reply_resp(session, |writer| writer.bulk(&hexadecimal(&bytes).as_bytes()[..digits]))
+            clients.reply_resp(session, |writer| writer.bulk(&HEXLOWER.encode(&bytes).as_bytes()[..digits]))
         }
         AclCommand::Load => use_acl_file(session, |file| (file.read)(&file.path).map(Some), node, cx),
         AclCommand::Save => {

@@ -1,5 +1,6 @@
 //! CONFIG GET, and the choice of the subsystem that executes a CONFIG SET.
 
+use data_encoding::HEXLOWER;
 use super::dumps::Dumps;
 use super::submission::submit_shard_change;
 use super::{Dht, following, settings};
@@ -8,7 +9,7 @@ use crate::clients::session::Session;
 use crate::execution::outbox::DumpRequest;
 use crate::message::DhtContext;
 use crate::stats::replication;
-use dht_data::acl::user::{DEFAULT, PasswordHash, hexadecimal};
+use dht_data::acl::user::{DEFAULT, PasswordHash};
 use dht_data::commands::args::Args;
 use dht_data::commands::replicaof::in_config_set;
 use dht_data::commands::server_command::{Query, ReplyMode};
@@ -82,7 +83,7 @@ impl Dht {
             session.reply_mode = mode;
             result?;
         }
-        let hash = format!("#{}", hexadecimal(&PasswordHash::of(password).0));
+        let hash = format!("#{}", HEXLOWER.encode(&PasswordHash::of(password).0));
         let rule = if password.is_empty() { "nopass" } else { &hash };
         let reply_to = session.reserve_reply();
         let words = ["acl", "setuser", DEFAULT, "resetpass", rule].map(str::as_bytes);

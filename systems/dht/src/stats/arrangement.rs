@@ -1,7 +1,7 @@
 //! The node's [arrangement](crate::arrangement) in INFO, in `/metrics` and on the status page.
 
 use crate::arrangement::{Arrangement, Reason};
-use core::fmt::Write as _;
+use serde_json::{Value, json};
 use machine::Metrics;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -40,15 +40,11 @@ impl ArrangementStats {
     }
 }
 
-/// Appends the JSON member `arrangement` and a comma, given the metrics of core 0.
-pub(super) fn write_live(metrics: &Metrics, into: &mut String) {
+/// Describes the arrangement for the status page, given the metrics of core 0.
+pub(super) fn as_json(metrics: &Metrics) -> Value {
     let [active, data, changes] = [ACTIVE_CORES, DATA_CORES, CHANGES].map(|name| metrics.number(name));
     let reason = Reason::ALL.into_iter().find(|reason| metrics.number(&reason_metric(*reason)) == 1);
-    let reason = reason.unwrap_or_default().name();
-    let _ = write!(
-        into,
-        r#""arrangement":{{"active_cores":{active},"data_cores":{data},"changes":{changes},"reason":"{reason}"}},"#
-    );
+    json!({ "active_cores": active, "data_cores": data, "changes": changes, "reason": reason.unwrap_or_default().name() })
 }
 
 fn reason_metric(reason: Reason) -> String {

@@ -1,5 +1,6 @@
 //! Formats the fields of INFO and CLIENT LIST.
 
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 
 /// Formats a size with a unit, such as `1.50M`.
@@ -27,7 +28,7 @@ macro_rules! shown_as {
     )*};
 }
 
-shown_as!(number => itoa::Buffer::new().format(number); u8, u16, u32, u64, usize, i32, i64);
+shown_as!(number => number.format_into(&mut NumBuffer::new()); u8, u16, u32, u64, usize, i32, i64);
 shown_as!(string => string.as_ref(); &str, &String, String, Cow<'_, str>);
 
 /// Appends a label, which includes any separators, and a value.
@@ -42,12 +43,4 @@ pub(super) fn line(text: &mut String, name: &str, value: impl Shown) {
     text.push(':');
     value.append_to(text);
     text.push_str("\r\n");
-}
-
-pub(super) fn hexadecimal(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
 }

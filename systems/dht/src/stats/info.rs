@@ -1,8 +1,9 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
+use data_encoding::HEXLOWER;
 use crate::config::Host;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
-use crate::stats::fields::{hexadecimal, human, line};
+use crate::stats::fields::{human, line};
 use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::{self, Traffic};
 use crate::stats::replication::info_lines;
@@ -141,7 +142,7 @@ fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "os", &info.host.os);
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", info.host.pid);
-    line(text, "run_id", hexadecimal(&info.host.run_id));
+    line(text, "run_id", HEXLOWER.encode(&info.host.run_id));
     line(text, "tcp_port", info.port);
     if let Some(port) = info.tls_port {
         line(text, "tls_port", port);

@@ -35,11 +35,6 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
     );
     into.counter("ringwise_dht_errors_total", "error replies sent", errors);
     into.counter("ringwise_dht_forwarded_to_core_total", "commands forwarded to another core", to_core);
-    into.counter(
-        "ringwise_dht_hops_total",
-        "the former name of ringwise_dht_forwarded_to_core_total",
-        to_core,
-    );
     into.counter("ringwise_dht_forwarded_total", "requests forwarded to other nodes", stats.forwarded);
     into.counter(
         "ringwise_dht_forward_failures_total",

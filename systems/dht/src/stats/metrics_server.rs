@@ -3,8 +3,8 @@
 
 use crate::stats::arrangement;
 use crate::stats::key_survey::KeyReport;
-use crate::stats::runtime_stats::{RuntimeStats, SyncStats};
-use core::fmt::Write as _;
+use crate::stats::runtime_stats::{CoreRuntimeStats, RuntimeStats, SyncStats};
+use std::collections::BTreeMap;
 use dht_data::values::Type;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
@@ -21,7 +21,7 @@ const ASSETS: &[Asset] = &[
 
 /// The per-core values on the status page: each JSON field and the metric that it comes from.
 const SHOWN: &[(&str, &str)] = &[
-    ("hops", "ringwise_dht_hops_total"),
+    ("hops", "ringwise_dht_forwarded_to_core_total"),
     ("hits", "ringwise_dht_hits_total"),
     ("misses", "ringwise_dht_misses_total"),
     ("expired", "ringwise_dht_expired_total"),
@@ -97,35 +97,33 @@ pub(crate) fn keys_as_json(report: Option<KeyReport>, shows_names: bool) -> serd
 /// Writes the values that the page shows.
 fn write_live(now: Now, cores: &[Metrics], into: &mut String) {
     let runtime = RuntimeStats::read(cores);
-    let (at_ms, resident) = (now.at.nanos() / 1_000_000, runtime.resident_bytes);
-    let _ = write!(into, "{{\"at_ms\":{at_ms},\"resident\":{resident},");
     let SyncStats { slow, last_us, current_us, .. } = runtime.syncs;
-    let _ =
-        write!(into, "\"syncs\":{},", json!({ "slow": slow, "last_us": last_us, "current_us": current_us }));
-    cores.first().into_iter().for_each(|first| arrangement::write_live(first, into));
-    into.push_str("\"cores\":[");
-    for (index, (core, runtime)) in cores.iter().zip(&runtime.cores).enumerate() {
-        into.push_str(if index == 0 { "{" } else { ",{" });
-        let requests: i64 = commands(core).map(|(_, count)| count).sum();
-        let _ = write!(into, "\"commands\":{requests}");
-        for (name, metric) in SHOWN {
-            let _ = write!(into, ",\"{name}\":{}", core.number(metric));
-        }
-        let [median, p99] = [runtime.hop_median_ns, runtime.hop_late_ns].map(|nanos| nanos as f64 / 1000.0);
-        let _ = write!(into, ",\"hop_p50_us\":{median:.2},\"hop_p99_us\":{p99:.2}");
-        let _ = write!(into, ",\"longest_us\":{}}}", runtime.longest_us);
+    let mut by_command = BTreeMap::<_, i64>::new();
+    for (name, count) in cores.iter().flat_map(commands).filter(|(_, count)| *count > 0) {
+        *by_command.entry(name).or_default() += count;
     }
-    into.push_str("],\"commands\":{");
-    let mut is_first = true;
-    for (name, _) in cores.first().into_iter().flat_map(commands) {
-        let sum: i64 =
-            cores.iter().flat_map(commands).filter(|(other, _)| *other == name).map(|(_, count)| count).sum();
-        if sum > 0 {
-            let _ = write!(into, "{}\"{name}\":{sum}", if is_first { "" } else { "," });
-            is_first = false;
-        }
+    let live = json!({
+        "at_ms": now.at.nanos() / 1_000_000,
+        "resident": runtime.resident_bytes,
+        "syncs": { "slow": slow, "last_us": last_us, "current_us": current_us },
+        "arrangement": cores.first().map(arrangement::as_json),
+        "cores": Vec::from_iter(cores.iter().zip(&runtime.cores).map(core_as_json)),
+        "commands": by_command,
+    });
+    into.push_str(&live.to_string());
+}
+
+fn core_as_json((core, runtime): (&Metrics, &CoreRuntimeStats)) -> serde_json::Value {
+    let mut values = json!({
+        "commands": commands(core).map(|(_, count)| count).sum::<i64>(),
+        "hop_p50_us": runtime.hop_median_ns as f64 / 1000.0,
+        "hop_p99_us": runtime.hop_late_ns as f64 / 1000.0,
+        "longest_us": runtime.longest_us,
+    });
+    for (name, metric) in SHOWN {
+        values[name] = core.number(metric).into();
     }
-    into.push_str("}}");
+    values
 }
 
 /// Returns the number of requests that a core has read, by command.

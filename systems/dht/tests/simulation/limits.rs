@@ -122,7 +122,6 @@ fn commands_about_the_server_ask_all_cores() {
     );
     let forwarded = metric(&simulation, "forwarded_to_core_total");
     assert!(forwarded - before <= 2, "each command should query only one core");
-    assert_eq!(forwarded, metric(&simulation, "hops_total"));
     check(&mut simulation, client, &[("FLUSHALL\r\nDBSIZE", "+OK\r\n:0")]);
 }
 

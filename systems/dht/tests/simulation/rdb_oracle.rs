@@ -40,7 +40,7 @@ fn take(loader: &mut Loader) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
             words.sort();
             taken = Some((key.payload(), words));
         }
-        Ok::<_, std::convert::Infallible>(())
+        Ok::<_, !>(())
     });
     taken
 }

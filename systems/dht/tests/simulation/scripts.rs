@@ -1,6 +1,7 @@
 //! Tests long-running scripts, which the server moves to a pool thread: BUSY, SCRIPT KILL, the time limit and a failing log. Random scripts
 //! are part of the workload of `serializability` and `crashes`.
 
+use core::assert_matches;
 use crate::dump::dump;
 use crate::model::scripts::{EXCEED_BUDGET, eval, load};
 use crate::resp::{Command, Connection, Reply, Request};
@@ -50,7 +51,7 @@ impl LongScript {
     fn expect_error(&mut self, after_seconds: u64, start: &str) {
         self.simulation.run_for(Duration::from_secs(after_seconds));
         let reply = self.connection.receive(&mut self.simulation, &self.request);
-        assert!(matches!(&reply, Reply::Error(text) if text.starts_with(start)), "{reply:?}");
+        assert_matches!(&reply, Reply::Error(text) if text.starts_with(start));
     }
 }
 

@@ -1,5 +1,6 @@
 //! A user: its passwords and selectors (sets of allowed commands, keys and channels), and the rules of ACL SETUSER that change them.
 
+use data_encoding::HEXLOWER;
 use crate::acl::selector::{RuleContext, RuleResult, Selector, has_separator};
 use crate::protocol::errors::shown;
 use core::fmt;
@@ -31,11 +32,8 @@ impl PasswordHash {
     }
 
     pub fn parse(text: &[u8]) -> RuleResult<Self> {
-        let digit = |byte: &u8| b"0123456789abcdef".iter().position(|digit| digit == byte);
-        let (pairs, []) = text.as_chunks() else { return Err(INVALID_HASH) };
-        let bytes: Option<Vec<u8>> =
-            pairs.iter().map(|[high, low]| Some((digit(high)? * 16 + digit(low)?) as u8)).collect();
-        bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or(INVALID_HASH)
+        let bytes = HEXLOWER.decode(text).map_err(|_| INVALID_HASH)?;
+        bytes.try_into().map(Self).map_err(|_| INVALID_HASH)
     }
 }
 
@@ -43,10 +41,6 @@ impl fmt::Debug for PasswordHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PasswordHash")
     }
-}
-
-pub fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// A rule that could not be applied.
@@ -191,7 +185,7 @@ impl User {
     /// Returns the rules that recreate this user. Each alternative selector is one rule.
     pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules: Vec<Vec<u8>> = self.flags().into_iter().map(Vec::from).collect();
-        rules.extend(self.passwords.iter().map(|hash| format!("#{}", hexadecimal(&hash.0)).into_bytes()));
+        rules.extend(self.passwords.iter().map(|hash| format!("#{}", HEXLOWER.encode(&hash.0)).into_bytes()));
         rules.extend(self.root.rules());
         rules.extend(
             self.alternatives.iter().map(|selector| [b"(", &selector.rules().join(&b' ')[..], b")"].concat()),

@@ -3,10 +3,11 @@
 //! Each core's store has a copy of the users. Commands that read or change users are therefore ordered and replicated like commands on
 //! keys.
 
+use data_encoding::HEXLOWER;
 use crate::acl::file;
 use crate::acl::selector::Selector;
 use crate::acl::table::USERS_MAX;
-use crate::acl::user::{DEFAULT, User, hexadecimal, parse_name};
+use crate::acl::user::{DEFAULT, User, parse_name};
 use crate::commands::args::Args;
 use crate::commands::row::*;
 use crate::commands::server_command::{AclCommand, Query, ServerCommand};
@@ -147,7 +148,7 @@ fn get_user(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
     user.flags().iter().for_each(|flag| writer.bulk(flag.as_bytes()));
     writer.bulk(b"passwords");
     writer.array(user.passwords.len());
-    user.passwords.iter().for_each(|hash| writer.bulk(hexadecimal(&hash.0).as_bytes()));
+    user.passwords.iter().for_each(|hash| writer.bulk(HEXLOWER.encode(&hash.0).as_bytes()));
     write_selector_fields(&user.root, writer);
     writer.bulk(b"selectors");
     writer.array(user.alternatives.len());

@@ -1,5 +1,6 @@
 //! The commands that list or count the keys of a database, and the options that all scans share.
 
+use core::fmt::NumBuffer;
 use crate::commands::args::Args;
 use crate::commands::keys::DANGEROUS;
 use crate::commands::row::*;
@@ -86,7 +87,7 @@ impl<'r> ScanOptions<'r> {
     /// Writes the start of a scan reply, including the cursor. The caller must then write an array of the elements.
     pub(super) fn write_cursor(cursor: u64, reply: &mut Reply<'_>) {
         reply.array(2);
-        reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
+        reply.bulk(cursor.format_into(&mut NumBuffer::new()).as_bytes());
     }
 }
 

@@ -1,5 +1,6 @@
 //! Replies to the server commands that need no state of a connection or of the server. Scripts can use these commands too.
 
+use core::fmt::NumBuffer;
 use crate::commands::describe::describe;
 use crate::commands::help;
 use crate::commands::names::CommandNames;
@@ -51,6 +52,6 @@ fn write_time(now: WallTime, writer: &mut Writer<'_>) {
     let micros = now.micros();
     writer.array(2);
     for number in [micros / 1_000_000, micros % 1_000_000] {
-        writer.bulk(itoa::Buffer::new().format(number).as_bytes());
+        writer.bulk(number.format_into(&mut NumBuffer::new()).as_bytes());
     }
 }

@@ -1,5 +1,6 @@
 //! The commands on strings and counters.
 
+use core::fmt::NumBuffer;
 use crate::commands::args::{Args, MILLIS, SECONDS, TimeUnit};
 use crate::commands::row::*;
 use crate::commands::set_options::{self, COMPARISONS, Condition, SetOptions, Syntax};
@@ -293,7 +294,7 @@ fn increment(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>
     let old =
         keyspace.string_for_update(key)?.map_or(Some(0), wire::resp::integer).ok_or(Error::NOT_AN_INTEGER)?;
     let sum = old.checked_add(by).ok_or(Error::OVERFLOW)?;
-    keyspace.set_string(key, Value::Bytes(itoa::Buffer::new().format(sum).as_bytes()), Expiry::Keep);
+    keyspace.set_string(key, Value::Bytes(sum.format_into(&mut NumBuffer::new()).as_bytes()), Expiry::Keep);
     keyspace.notify(Class::STRING, "incrby", key);
     reply.integer(sum);
     Ok(())

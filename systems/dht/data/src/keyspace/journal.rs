@@ -4,6 +4,7 @@
 //! reply therefore waits for the disk in only two cases: its command wrote data, or its command used a slot whose last write is not durable
 //! yet. `write` durability works in the same way, but a batch counts as durable once it is in the page cache, before it is *synced*.
 
+use core::fmt::NumBuffer;
 use crate::config::Durability;
 use crate::config::keyspace_events::{Class, KeyspaceEvents};
 use crate::keyspace::directory::TopicKind;
@@ -237,7 +238,7 @@ impl Journal {
         for (kind, prefix, suffix, message) in kinds {
             if self.notifications.contains(kind) && !self.events.is_full() {
                 let channel =
-                    [prefix, itoa::Buffer::new().format(database).as_bytes(), b"__:", suffix].concat();
+                    [prefix, database.format_into(&mut NumBuffer::new()).as_bytes(), b"__:", suffix].concat();
                 self.events.publish(TopicKind::Channel, &channel, message);
             }
         }

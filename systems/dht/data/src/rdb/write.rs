@@ -9,6 +9,7 @@ pub mod file;
 mod listpack;
 mod stream;
 
+use core::fmt::NumBuffer;
 use crate::keyspace::export::LargeKey;
 use crate::keyspace::libraries::Libraries;
 use crate::rdb::format::{crc64, opcode, value_type};
@@ -173,7 +174,7 @@ async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
 async fn write_element(element: Element<'_>, encoder: &mut Encoder<'_>) {
     match element {
         Element::Text(bytes) => encoder.string(bytes).await,
-        Element::Integer(number) => encoder.string(itoa::Buffer::new().format(number).as_bytes()).await,
+        Element::Integer(number) => encoder.string(number.format_into(&mut NumBuffer::new()).as_bytes()).await,
     }
 }
 

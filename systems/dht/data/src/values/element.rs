@@ -10,6 +10,7 @@
 //! integer                   248 + width - 1     the signed integer
 //! ```
 
+use core::fmt::NumBuffer;
 use crate::values::{signed, varint};
 use std::borrow::Cow;
 
@@ -51,10 +52,10 @@ impl<'a> Element<'a> {
     /// Calls `visit` with the element as the client sent it.
     #[inline]
     pub fn with_bytes<R>(self, visit: impl FnOnce(&[u8]) -> R) -> R {
-        let mut digits = itoa::Buffer::new();
+        let mut digits = NumBuffer::new();
         visit(match self {
             Self::Text(bytes) => bytes,
-            Self::Integer(number) => digits.format(number).as_bytes(),
+            Self::Integer(number) => number.format_into(&mut digits).as_bytes(),
         })
     }
 

@@ -6,6 +6,7 @@
 
 mod big_natural;
 
+use core::fmt::NumBuffer;
 use big_natural::BigNatural;
 
 /// A finite number or an infinity.
@@ -135,10 +136,10 @@ impl LongDouble {
         let scaled = u128::from(self.mantissa) * 10_u128.pow(DIGITS);
         let rounded = rounded_right(scaled, self.exponent.unsigned_abs());
         let one = 10_u128.pow(DIGITS);
-        let [mut whole, mut fraction] = [itoa::Buffer::new(); 2];
+        let [mut whole, mut fraction] = [NumBuffer::new(), NumBuffer::new()];
         // Adding `one` keeps the leading zeros of the fraction.
-        let fraction = fraction.format((one + rounded % one) as u64)[1..].trim_end_matches('0');
-        match (whole.format((rounded / one) as u64), fraction) {
+        let fraction = ((one + rounded % one) as u64).format_into(&mut fraction)[1..].trim_end_matches('0');
+        match (((rounded / one) as u64).format_into(&mut whole), fraction) {
             ("0", "") => "0".into(),
             (whole, "") => [sign, whole].concat(),
             (whole, fraction) => [sign, whole, ".", fraction].concat(),

@@ -1,5 +1,6 @@
 //! Converts the arguments of `redis.call` into the words of a command.
 
+use core::fmt::NumBuffer;
 use crate::errors::raise;
 use crate::stack::{Item, Stack};
 use mlua::Result;
@@ -48,7 +49,7 @@ fn append_number(buffer: &mut Digits, number: f64) -> Range<usize> {
     const PLAIN_MAX: f64 = 1e15;
     let start = buffer.len();
     if number.abs() < PLAIN_MAX && number as i64 as f64 == number {
-        buffer.extend_from_slice_copy(itoa::Buffer::new().format(number as i64).as_bytes());
+        buffer.extend_from_slice_copy((number as i64).format_into(&mut NumBuffer::new()).as_bytes());
     } else {
         let mut reply = Vec::with_capacity(TEXT_MAX);
         Writer::new(&mut reply, Version::Three).double(number);

@@ -1,5 +1,6 @@
 //! Disks that are slow, hang, are wiped or are restored from old copies, and addresses that are swapped. All nodes have the same `--join`.
 
+use core::assert_matches;
 use super::clients::{Clients, Mix};
 use super::cluster::{Cluster, Coverage, HOSTS, MS, for_clusters};
 use super::{delays, finish};
@@ -305,7 +306,7 @@ fn a_cluster_with_a_wiped_majority_does_not_serve_until_it_is_recovered() {
             }
             let span = MS * cluster.pick(&[300, 2500]);
             cluster.run_for(span);
-            assert!(matches!(cluster.ask(host, "GET old"), Reply::Error(_)), "{host:?} serves");
+            assert_matches!(cluster.ask(host, "GET old"), Reply::Error(_), "{host:?} serves");
         }
         cluster.run_for(2000 * MS);
         assert_eq!(cluster.leader(), None);

@@ -1,6 +1,7 @@
 //! Tests the lists whose keys match a `--job-queues` pattern. Each of their elements must be delivered at least once, even if the leader
 //! changes.
 
+use core::assert_matches;
 use super::cluster::{Cluster, MS, for_clusters};
 use super::delays;
 use crate::resp::{Bytes, Connection, Reply, Request};
@@ -103,7 +104,7 @@ fn no_job_is_lost_with_its_reply() {
                 for _ in 0..WORKERS {
                     let job = submitted.len().to_string();
                     let key = keys[cluster.rng.below(4) as usize];
-                    assert!(matches!(cluster.ask(leader, &format!("LPUSH {key} {job}")), Reply::Integer(_)));
+                    assert_matches!(cluster.ask(leader, &format!("LPUSH {key} {job}")), Reply::Integer(_));
                     submitted.push(Reply::Bulk(Bytes::new(job.as_str())));
                 }
                 for worker in &mut workers {

@@ -1,5 +1,6 @@
 //! A simulated operator who runs three hosts for each of the shards `a`, `b` and `c`.
 
+use core::assert_matches;
 use crate::resp::{Connection, Reply, Request};
 use dht::{Config, Dht, Durability, Hooks, Limits, Network, Replication, View};
 use machine::{Address, CoreId, NodeId};
@@ -207,7 +208,7 @@ impl Operator<'_> {
     #[track_caller]
     pub(super) fn expect_error(&mut self, host: NodeId, request: &str, part: &str) {
         let reply = self.ask(host, request);
-        assert!(matches!(&reply, Reply::Error(text) if text.contains(part)), "{request}: {reply:?}");
+        assert_matches!(&reply, Reply::Error(text) if text.contains(part), "{request}");
     }
 
     /// Waits until a host has stopped with an error.

@@ -1,5 +1,6 @@
 //! Writes distances and positions with exactly the digits that Redis would print.
 
+use core::fmt::NumBuffer;
 use crate::protocol::reply::Reply;
 use crate::values::geohash::Position;
 use machine::Piece;
@@ -47,11 +48,11 @@ fn degrees(value: f64) -> Text {
 /// Formats `units` × 10^-`places`.
 fn fixed_point(units: u64, places: u32) -> Text {
     let scale = 10_u64.pow(places);
-    let mut digits = itoa::Buffer::new();
-    let mut text = Text::from(digits.format(units / scale).as_bytes());
+    let mut digits = NumBuffer::new();
+    let mut text = Text::from((units / scale).format_into(&mut digits).as_bytes());
     text.push(b'.');
     // Adding `scale` puts a 1 before the fraction, which preserves its leading zeros. The 1 itself is not copied.
-    text.extend_from_slice_copy(&digits.format(scale + units % scale).as_bytes()[1..]);
+    text.extend_from_slice_copy(&(scale + units % scale).format_into(&mut digits).as_bytes()[1..]);
     text
 }
 

@@ -1,5 +1,6 @@
 //! The commands on single members of a sorted set, and those that sample or scan its members.
 
+use core::fmt::NumBuffer;
 use super::interval::Order;
 use crate::commands::args::Args;
 use crate::commands::lists::write_element;
@@ -93,7 +94,7 @@ pub(super) fn zscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
         }
     });
     reply.array(2);
-    reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+    reply.bulk(next.format_into(&mut NumBuffer::new()).as_bytes());
     reply.array(count);
     reply.raw(Piece::Bytes(&page));
     Ok(())

@@ -1,5 +1,6 @@
 //! XINFO and XPENDING.
 
+use core::fmt::NumBuffer;
 use super::lag::Extent;
 use super::parse;
 use super::replies::{no_group, no_key_or_group, subcommand_syntax, write_array, write_entry, write_id};
@@ -244,7 +245,7 @@ fn write_summary(group: &Group, into: &mut Writer<'_>) {
         |consumer, into| {
             into.array(2);
             into.bulk(&consumer.name);
-            into.bulk(itoa::Buffer::new().format(consumer.pending_count()).as_bytes());
+            into.bulk(consumer.pending_count().format_into(&mut NumBuffer::new()).as_bytes());
         },
     );
 }

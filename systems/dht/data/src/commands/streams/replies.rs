@@ -1,5 +1,6 @@
 //! The replies and errors that several stream commands share.
 
+use core::fmt::NumBuffer;
 use crate::commands::args::Args;
 use crate::protocol::errors::{Error, shown, shown_up_to};
 use crate::values::stream::{Entry, Id};
@@ -8,9 +9,8 @@ use wire::resp::Writer;
 /// Writes an ID as `ms-seq`.
 #[inline]
 pub(super) fn write_id(id: Id, into: &mut Writer<'_>) {
-    let mut digits = [itoa::Buffer::new(); 2];
-    let [ms, seq] = &mut digits;
-    let (ms, seq) = (ms.format(id.ms).as_bytes(), seq.format(id.seq).as_bytes());
+    let [ms, seq] = &mut [NumBuffer::new(), NumBuffer::new()];
+    let (ms, seq) = (id.ms.format_into(ms).as_bytes(), id.seq.format_into(seq).as_bytes());
     let length = ms.len() + 1 + seq.len();
     let mut text = [b'-'; 41];
     text[..ms.len()].copy_from_slice(ms);
@@ -29,7 +29,7 @@ pub(super) fn write_id_and_fields(entry: Entry<'_>, into: &mut Writer<'_>) {
     write_id(entry.id, into);
     let fields = entry.fields();
     into.array(2 * fields.len());
-    let mut digits = itoa::Buffer::new();
+    let mut digits = NumBuffer::new();
     for [name, value] in fields {
         into.bulk(name.as_bytes(&mut digits));
         into.bulk(value.as_bytes(&mut digits));

@@ -3,6 +3,7 @@
 //! The fields of an effect are stored in the order of their declaration. An ID is two varints. An optional number is stored as its value
 //! plus one, or as 0 if it is `None`. A list is the number of its items, followed by the items.
 
+use core::fmt::NumBuffer;
 use super::encoding::Reader;
 use crate::config::message_window::MessageWindow;
 use crate::values::stream::{Activity, Counters, Delivery, Entry, Id, Message, Position, Stream, Totals};
@@ -303,7 +304,7 @@ pub(crate) fn write_some(copy: &mut Stream, cursor: &mut u64, length_max: usize,
 fn write_entry(entry: Entry<'_>, into: &mut Vec<u8>) {
     let fields = entry.fields();
     write(ADD, (entry.id, 2 * fields.len() as u64), into);
-    fields.flatten().for_each(|word| word.as_bytes(&mut itoa::Buffer::new()).write(into));
+    fields.flatten().for_each(|word| word.as_bytes(&mut NumBuffer::new()).write(into));
 }
 
 /// Writes the oldest message, and removes it from the copy. Returns `None` if there is no message.

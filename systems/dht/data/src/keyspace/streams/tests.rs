@@ -1,5 +1,6 @@
 //! Tests streams and their effects by comparing them with a simple model that is built from maps.
 
+use core::fmt::NumBuffer;
 use super::*;
 use crate::config::Durability;
 use crate::keyspace::apply::apply;
@@ -32,7 +33,7 @@ struct GroupModel {
 }
 
 fn words(entry: Entry<'_>) -> Vec<Bytes> {
-    entry.fields().flatten().map(|word| word.as_bytes(&mut itoa::Buffer::new()).to_vec()).collect()
+    entry.fields().flatten().map(|word| word.as_bytes(&mut NumBuffer::new()).to_vec()).collect()
 }
 
 fn model_of(stream: &Stream) -> Model {

@@ -1,5 +1,6 @@
 //! The elements of the RDB format, such as lengths and strings, and the errors of reading them.
 
+use core::fmt::NumBuffer;
 use crate::rdb::lzf;
 use crate::values::stream::Id;
 use std::borrow::Cow;
@@ -125,7 +126,7 @@ impl<'a> Input<'a> {
             }
             encoding => return invalid(format!("a string has the unknown encoding {encoding}")),
         };
-        Ok(itoa::Buffer::new().format(number).as_bytes().to_vec().into())
+        Ok(number.format_into(&mut NumBuffer::new()).as_bytes().to_vec().into())
     }
 
     /// Reads a count, and then calls `read` that many times. `read` must consume input, which bounds the loop.

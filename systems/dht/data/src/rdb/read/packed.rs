@@ -1,6 +1,7 @@
 //! Decodes the blocks in which Redis packs small elements: listpacks (since Redis 7), ziplists (before Redis 7), intsets, and zipmaps (for
 //! hashes, up to Redis 2.4). An RDB file stores each block as one string.
 
+use core::fmt::NumBuffer;
 use super::input::{Result, invalid};
 use super::value::Strings;
 
@@ -19,7 +20,7 @@ pub(super) enum Element<'a> {
 impl Element<'_> {
     pub(super) fn push_to(self, strings: &mut Strings) {
         match self {
-            Self::Integer(number) => strings.push(itoa::Buffer::new().format(number).as_bytes()),
+            Self::Integer(number) => strings.push(number.format_into(&mut NumBuffer::new()).as_bytes()),
             Self::Bytes(bytes) => strings.push(bytes),
         }
     }

@@ -1,3 +1,4 @@
+use core::assert_matches;
 use super::file::{RdbReader, RdbRecord};
 use super::input::ReadError;
 use super::value::{Decoded, Strings};
@@ -52,7 +53,7 @@ fn check(parts: &[&[u8]], expected: &[&str]) {
 #[track_caller]
 fn check_error(key: &[u8], expected: &str) {
     let result = read(&[b"REDIS0009", key]);
-    assert!(matches!(&result, Err(ReadError::Invalid(reason)) if reason.contains(expected)), "{result:?}");
+    assert_matches!(&result, Err(ReadError::Invalid(reason)) if reason.contains(expected));
 }
 
 #[test]

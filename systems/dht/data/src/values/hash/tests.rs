@@ -1,5 +1,6 @@
 //! Compares all forms of a hash with a model, and checks their sizes.
 
+use core::assert_matches;
 use super::*;
 use machine::Seed;
 use std::collections::BTreeMap;
@@ -64,7 +65,7 @@ fn a_scan_misses_no_field_when_the_hash_is_replaced() {
 fn short_and_long_fields_of_buckets_are_drawn_equally_often() {
     let mut hash = numbers(0..200, 0);
     hash.set(Field::new(b"long", &[b'v'; 200], None), 0);
-    assert!(matches!(hash, Hash::Buckets(_)));
+    assert_matches!(hash, Hash::Buckets(_));
     let mut random = Seed::new(1).stream("draws");
     let mut counts = BTreeMap::new();
     for _ in 0..20_100 {

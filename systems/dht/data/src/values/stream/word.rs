@@ -3,6 +3,7 @@
 //! A word begins with a varint. If the varint's lowest bit is 0, its other bits are the number of bytes that follow. If the lowest bit is
 //! 1, the other bits are a zigzag-encoded integer, and the word is that integer in decimal.
 
+use core::fmt::NumBuffer;
 use crate::values::varint;
 
 /// A field name or a value.
@@ -22,13 +23,13 @@ impl<'a> Word<'a> {
 
     /// Returns the bytes of the word. An integer is formatted in `digits`.
     #[inline]
-    pub(crate) fn as_bytes<'d>(self, digits: &'d mut itoa::Buffer) -> &'d [u8]
+    pub(crate) fn as_bytes<'d>(self, digits: &'d mut NumBuffer<i64>) -> &'d [u8]
     where
         'a: 'd,
     {
         match self {
             Self::Bytes(bytes) => bytes,
-            Self::Integer(integer) => digits.format(integer).as_bytes(),
+            Self::Integer(integer) => integer.format_into(digits).as_bytes(),
         }
     }
 

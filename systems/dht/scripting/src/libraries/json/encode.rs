@@ -2,6 +2,7 @@
 //!
 //! The encoder is recursive. Its helper functions are not inlined, so that each level of nesting needs only a small stack frame.
 
+use core::fmt::NumBuffer;
 use super::numbers;
 use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};
 use crate::call::error;
@@ -140,8 +141,8 @@ impl Encoder<'_> {
     }
 
     fn write_integer(&mut self, integer: i64) -> Result<()> {
-        let mut buffer = itoa::Buffer::new();
-        let text = buffer.format(integer);
+        let mut buffer = NumBuffer::new();
+        let text = integer.format_into(&mut buffer);
         if text.len() <= self.settings.precision {
             self.output.write(text.as_bytes())
         } else {

@@ -1,5 +1,6 @@
 //! Tests of the limits that Redis does not have.
 
+use core::assert_matches;
 use super::{check, evaluate, new_state};
 use crate::{Failure, Host, Interpreter, Interrupt, Program};
 use wire::resp::Version;
@@ -51,7 +52,7 @@ fn host_can_interrupt_a_single_long_call() {
             100,
             &mut Vec::new(),
         );
-        assert!(matches!(result, Err(Failure::Interrupted { .. })), "{call}: {result:?}");
+        assert_matches!(result, Err(Failure::Interrupted { .. }), "{call}");
     }
 }
 

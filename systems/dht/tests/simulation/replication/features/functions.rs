@@ -1,5 +1,6 @@
 //! Loads, replaces, deletes and calls function libraries. Each library has one function, which returns the library's version.
 
+use core::assert_matches;
 use super::caller::Caller;
 use super::register::{Access, Register, Version};
 use super::{Feature, is_refused};
@@ -138,6 +139,6 @@ fn a_call_does_not_reveal_an_uncommitted_library() {
         Connection::to(cluster.sim, leader).send(cluster.sim, &[load(0, 1)]);
         cluster.tick();
         let reply = cluster.ask(leader, "FCALL f0 0");
-        assert!(matches!(reply, Reply::Error(_)), "the call has returned {reply:?}");
+        assert_matches!(reply, Reply::Error(_), "the call has returned {reply:?}");
     });
 }
