@@ -28,6 +28,7 @@ mod waiting_replies;
 mod waits;
 
 use crate::arrangement::Arrangement;
+use crate::config::Config;
 use crate::execution::transaction::WatchedKeys;
 use crate::message::{ClientLoad, DhtContext, LogState};
 use crate::stats::core_stats::CoreStats;
@@ -38,7 +39,6 @@ use core::time::Duration;
 use dht_data::acl::table::UserTable;
 use dht_data::acl::user::PasswordHash;
 use dht_data::commands::server_command::{ClientFilter, Pause};
-use crate::config::Config;
 use dht_data::config::Limits;
 use dht_data::keyspace::store::StoreId;
 use dht_data::protocol::buffer::{Buffer, Mark};

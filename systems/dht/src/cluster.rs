@@ -8,11 +8,11 @@ pub(crate) mod shard_protocol;
 pub(crate) mod topology;
 
 use crate::arrangement::Arrangement;
+use crate::config::Config;
 use dht_data::commands::server_command::ClusterQuery;
+use dht_data::config::Durability;
 use dht_data::config::nodes::{self, Node};
 use dht_data::config::tls::TlsSetup;
-use crate::config::Config;
-use dht_data::config::Durability;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::store::StoreId;
 use dht_data::keyspace::stores::Stores;

@@ -50,12 +50,12 @@ mod arrangement;
 mod broadcast;
 mod clients;
 mod cluster;
+mod config;
 mod execution;
 mod failed_logins;
 mod log;
 mod membership;
 mod message;
-mod config;
 mod replicaof;
 mod replication;
 mod service;
@@ -64,40 +64,37 @@ mod stats;
 mod timer;
 
 pub use arrangement::Spread;
+pub use config::container_memory::{SMALL_MEMORY_MAX, cores_that_fit};
+pub use config::exit_cause::{ExitCause, ExitReport};
+pub use config::replication::Replication;
+pub use config::{Config, Hooks, Host, Testing};
 pub use dht_data::config::access_control::{AccessControl, AclFile};
 pub use dht_data::config::eviction_policy::EvictionPolicy;
 pub use dht_data::config::keyspace_events::KeyspaceEvents;
 pub use dht_data::config::memory_amount::MemoryShare;
 pub use dht_data::config::message_window::MessageWindow;
+pub use dht_data::config::network::{Announce, Network};
 pub use dht_data::config::output_limits::{OutputLimit, OutputLimits};
 pub use dht_data::config::renamed_commands::RenamedCommands;
 pub use dht_data::config::replica_of::{Primary, ReplicaOf};
 pub use dht_data::config::settings::{LoginSettings, ScriptLimits, Settings};
 pub use dht_data::config::tls::{TlsAddress, TlsSetup};
 pub use dht_data::config::{Durability, Limits, auth, nodes};
-pub use dht_data::config::network::{Announce, Network};
 pub use dht_data::protocol::framed_text;
 pub use execution::ownership::MoveStage;
-pub use log::import;
-pub use log::legacy::record::{LogEntry, LogReader};
-pub use log::{LOG_VERSION, export};
+pub use log::{LOG_VERSION, export, import};
 pub use membership::view::{Standing, View};
 pub use message::Message;
-pub use config::{Config, Hooks, Host, Testing};
-pub use config::container_memory::{SMALL_MEMORY_MAX, cores_that_fit};
-pub use config::exit_cause::{ExitCause, ExitReport};
-pub use config::replication::Replication;
-pub use replication::exit::TO_JOIN_AGAIN;
 pub use service::Dht;
 
+/// The means by which a server in Redis's place writes Redis's files.
 pub mod dumps {
+    pub use crate::config::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals};
     pub use crate::log::marks::MarkReader;
-    pub use crate::config::dumps::{
-        DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals,
-    };
     pub use dht_data::rdb::write::file::DUMP_FIELD;
 }
 
+/// The format of Redis's files.
 pub mod rdb {
     pub use dht_data::rdb::crc64;
 }

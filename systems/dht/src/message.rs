@@ -101,7 +101,7 @@ pub(crate) struct ClientLoad {
 pub struct MemoryUse {
     pub bytes: u64,
     /// The number of keys that the policy may evict.
-    pub evictable: u64,
+    pub(crate) evictable: u64,
     pub(crate) ranks: Ranks,
 }
 

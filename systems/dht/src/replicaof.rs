@@ -12,8 +12,8 @@ pub(crate) mod batch;
 mod decoder;
 mod link;
 
-use crate::message::DhtContext;
 use crate::config::exit_cause::{ExitCause, ExitReport};
+use crate::message::DhtContext;
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
 use batch::{Batch, Outcome, Work};

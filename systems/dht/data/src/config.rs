@@ -2,7 +2,7 @@
 
 pub mod access_control;
 pub mod auth;
-pub mod encoding_parameters;
+pub(crate) mod encoding_parameters;
 pub mod eviction_policy;
 pub mod harmless_settings;
 pub mod keyspace_events;
@@ -58,4 +58,3 @@ impl Durability {
         matches!(self, Self::Batch | Self::Write)
     }
 }
-

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 /// The options of `dht check`.
 #[derive(Args, Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// The data directory, as given to --data
     #[arg(value_name = "DIR")]
     data: PathBuf,
@@ -24,7 +24,7 @@ pub struct Options {
 ///
 /// # Errors
 /// Status 5 if the directory has no logs or its data cannot be read.
-pub fn run(args: &Options) -> Result<(), ExitError> {
+pub(crate) fn run(args: &Options) -> Result<(), ExitError> {
     let mut restored = Restored::listing_flushes(None);
     let logs = data_directory::read(&args.data, args.id, &mut restored);
     // Write errors are ignored, because the reader may have closed the pipe.

@@ -35,7 +35,7 @@ const VALUE_SIZE: usize = 20;
 /// The options of `dht client`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = command::HELP)]
-pub struct Options {
+pub(crate) struct Options {
     /// Host name or address of the server
     #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
     host: String,
@@ -68,7 +68,7 @@ pub struct Options {
 ///
 /// # Errors
 /// Status 1 if a piped command could not reach its server. Status 2 if a piped command or an option is invalid.
-pub fn run(options: &Options) -> Result<(), ExitError> {
+pub(crate) fn run(options: &Options) -> Result<(), ExitError> {
     let (mut servers, nodes) = match options.nodes.as_deref().map(nodes_file::read_with_tls).transpose()? {
         Some((nodes, tls)) => (cluster_servers(nodes, options.placement)?, tls),
         None => (Servers::one(&options.host, options.port), Vec::new()),
@@ -89,7 +89,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
 /// Starts the server's own prompt (`--prompt`) on a new thread. The prompt sends each request to the node in `--nodes` that owns
 /// the key, or to this server if there is no list of nodes. When the prompt ends, the server shuts down as on SIGTERM. Call this
 /// function after the server has become ready.
-pub fn start_in_server(own: SocketAddr, this: Option<This>, credentials: Option<Credentials>) {
+pub(crate) fn start_in_server(own: SocketAddr, this: Option<This>, credentials: Option<Credentials>) {
     start_prompt(own, this, credentials, None);
 }
 

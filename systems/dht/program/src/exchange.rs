@@ -2,8 +2,8 @@
 //! own tools can load. The import also reads the snapshots and append-only files of Redis and Valkey.
 
 pub(super) mod connection;
-pub mod export;
-pub mod import;
+pub(crate) mod export;
+pub(crate) mod import;
 mod marker;
 pub(super) mod refusal;
 mod window;

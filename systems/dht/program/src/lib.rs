@@ -6,18 +6,18 @@
 #![forbid(unsafe_code)]
 
 mod acl;
-pub mod check;
-pub mod client;
+mod check;
+mod client;
 mod cluster;
 mod daemon;
 mod data_directory;
-pub mod exchange;
+mod exchange;
 mod help;
 mod host;
-pub mod limits;
+mod limits;
 mod listeners;
 mod loading;
-pub mod nodes_file;
+mod nodes_file;
 mod picked_ports;
 mod redis_options;
 mod redis_server;
@@ -27,7 +27,7 @@ mod restart_memory;
 mod salvage;
 mod shard_map;
 mod small_disk;
-pub mod static_nodes;
+mod static_nodes;
 mod tls_setup;
 mod volume;
 

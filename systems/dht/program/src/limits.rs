@@ -18,74 +18,74 @@ const MESSAGE_MAX: usize = 1 << 30;
 
 /// Options for limits, durability and authentication.
 #[derive(Args, Clone, Debug)]
-pub struct LimitOptions {
+pub(crate) struct LimitOptions {
     /// Maximum number of connected clients, across all cores. Further clients get an error and are disconnected
     #[arg(long, env = "RINGWISE_MAX_CLIENTS", default_value_t = Limits::default().clients_max, value_name = "COUNT",
           value_parser = clap::value_parser!(u32).range(1..))]
-    pub max_clients: u32,
+    pub(crate) max_clients: u32,
     /// Memory limit for all keys and values of this node; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_MEMORY", default_value = "0", value_name = "BYTES", value_parser = bytes)]
-    pub max_memory: u64,
+    pub(crate) max_memory: u64,
     /// Eviction policy at the memory limit: noeviction (writes are refused), allkeys-lru, allkeys-lfu, allkeys-lrfu,
     /// allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl
     #[arg(long, env = "RINGWISE_MAX_MEMORY_POLICY", default_value = "noeviction", value_name = "POLICY",
           value_parser = policy)]
-    pub max_memory_policy: EvictionPolicy,
+    pub(crate) max_memory_policy: EvictionPolicy,
     /// Memory limit for the unread replies of all clients together: a size, a percentage of --max-memory such as 5%, or 0
     /// for no limit. Near the limit, the server pauses the clients with the most unread replies: it reads no requests from
     /// them until they catch up. A paused client that reads nothing for 10 s is disconnected
     #[arg(long, alias = "maxmemory-clients", env = "RINGWISE_MAX_MEMORY_CLIENTS", value_name = "BYTES|PERCENT",
           default_value = "256mb", value_parser = share)]
-    pub max_memory_clients: MemoryShare,
+    pub(crate) max_memory_clients: MemoryShare,
     /// Limits on one client's unread replies, for each CLASS of client: normal, replica (other nodes) or pubsub. A client
     /// that reaches HARD is paused, and is disconnected if it then reads nothing for 10 s. A client that stays above SOFT
     /// for more than SECONDS is also disconnected. A size of 0 means no limit
     #[arg(long, env = "RINGWISE_CLIENT_OUTPUT_BUFFER_LIMIT", value_name = "CLASS HARD SOFT SECONDS",
           default_value = "normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60", value_parser = output)]
-    pub client_output_buffer_limit: OutputLimits,
+    pub(crate) client_output_buffer_limit: OutputLimits,
     /// Maximum key size. A longer key gets an error
     #[arg(long, env = "RINGWISE_MAX_KEY", default_value = "64kb", value_name = "BYTES", value_parser = |text: &str| between(text, KEY_MAX))]
-    pub max_key: usize,
+    pub(crate) max_key: usize,
     /// Maximum value size, up to 512mb. A longer value gets an error, and a RESP connection is also closed. This option also limits the
     /// offsets in a bitmap
     #[arg(long, env = "RINGWISE_MAX_VALUE", default_value = "16mb", value_name = "BYTES", value_parser = |text: &str| between(text, VALUE_MAX))]
-    pub max_value: usize,
+    pub(crate) max_value: usize,
     /// Disconnect clients that are idle for this long; 0 for never
     #[arg(long, env = "RINGWISE_TIMEOUT", default_value = "0", value_parser = cli::options::values::span)]
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
     /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most once a
     /// minute, unless they occurred because the CPU was running another process
     #[arg(long, env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = cli::options::values::span)]
-    pub stall_threshold: Duration,
+    pub(crate) stall_threshold: Duration,
     /// When writes are saved to disk, which determines how many a crash or a power failure can lose; all but memory require --data
     /// [default: sync with --key-file, batch with --data, otherwise memory]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
-    pub durability: Option<Durability>,
+    pub(crate) durability: Option<Durability>,
     /// Size of a write-ahead log segment. Two segments are created at the first start-up
     #[arg(long, env = "RINGWISE_LOG_SEGMENT", default_value = "32mb", value_name = "BYTES", value_parser = segment)]
-    pub log_segment: u64,
+    pub(crate) log_segment: u64,
     /// Write a new snapshot once this much has been logged since the last one, and then delete the older log. If the last
     /// snapshot is larger than this value, its size is the threshold instead. A smaller value shortens start-up but rewrites
     /// all keys more often. 0 disables automatic snapshots
     #[arg(long, env = "RINGWISE_SNAPSHOT_AFTER", default_value = "256mb", value_name = "BYTES", value_parser = bytes)]
-    pub snapshot_after: u64,
+    pub(crate) snapshot_after: u64,
     /// Record disk operations in this file, for power failure tests
     #[arg(long, hide = true, value_name = "FILE")]
-    pub log_calls: Option<PathBuf>,
+    pub(crate) log_calls: Option<PathBuf>,
     /// File of credentials that clients must authenticate with. Each line is user:password, or only a password for the
     /// default user
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
-    pub auth_file: Option<PathBuf>,
+    pub(crate) auth_file: Option<PathBuf>,
     /// The default user's password. Meant for configuration files, because other users can read a command line
     #[arg(long, hide = true, value_name = "PASSWORD")]
-    pub requirepass: Option<String>,
+    pub(crate) requirepass: Option<String>,
     /// Which ports the server advertises to Redis cluster clients
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE", default_value = "core", value_parser = one_of(ANNOUNCED))]
-    pub cluster_announce: Announce,
+    pub(crate) cluster_announce: Announce,
     /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address; for a
     /// wildcard such as 0.0.0.0, the address that the client connected to]
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_IP", value_name = "HOST", value_parser = cli::options::values::host)]
-    pub cluster_announce_ip: Option<IpAddr>,
+    pub(crate) cluster_announce_ip: Option<IpAddr>,
 }
 
 const ANNOUNCED: &[(&str, &str, Announce)] = &[
@@ -135,7 +135,7 @@ impl LimitOptions {
 
     /// Converts the options into the server's [`Limits`].
     #[must_use]
-    pub fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> Limits {
         let default = Limits::default();
         let scaled = |bytes: usize| (bytes * self.max_value / default.value_max).clamp(bytes, MESSAGE_MAX);
         Limits {
@@ -168,7 +168,7 @@ impl LimitOptions {
     ///
     /// # Errors
     /// Status 2 if `--auth-file` is unreadable or has no entry, or if `requirepass` is invalid.
-    pub fn users(&self) -> Result<Users, ExitError> {
+    pub(crate) fn users(&self) -> Result<Users, ExitError> {
         if let Some(file) = &self.auth_file {
             return cli::security::auth::read_file(file, Users::read);
         }

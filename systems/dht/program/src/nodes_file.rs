@@ -21,7 +21,7 @@ use std::path::Path;
 pub(crate) const FRAME_PORT: u16 = 5050;
 
 /// The values of `--placement`.
-pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
+pub(crate) const PLACEMENTS: &[(&str, &str, Rule)] = &[
     (
         "md5-mod",
         "A key belongs to node number int(md5(key)) mod n. The client picks the node, and a node stores any key it receives",
@@ -38,7 +38,7 @@ pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
 ///
 /// # Errors
 /// Status 2 if the file is unreadable or invalid.
-pub fn read(file: &Path) -> Result<Vec<Node>, ExitError> {
+pub(crate) fn read(file: &Path) -> Result<Vec<Node>, ExitError> {
     read_with_tls(file).map(|(nodes, _)| nodes)
 }
 
@@ -53,7 +53,7 @@ pub(super) fn read_with_tls(file: &Path) -> Result<(Vec<Node>, Vec<TlsAddress>),
 ///
 /// # Errors
 /// Status 2 if no node has this address.
-pub fn own_id(nodes: &[Node], at: SocketAddr) -> Result<u16, ExitError> {
+pub(crate) fn own_id(nodes: &[Node], at: SocketAddr) -> Result<u16, ExitError> {
     let found = nodes.iter().position(|node| node.frame == at);
     found.and_then(|id| u16::try_from(id).ok()).ok_or_else(|| {
         ExitError::misuse(format!(

@@ -113,7 +113,10 @@ impl RedisOptions {
             },
             keyspace_events: self.notify_keyspace_events.unwrap_or_default(),
             tracked_keys_max: self.tracking_table_max_keys,
-            message_window: MessageWindow { duration_s: self.stream_idmp_duration, size_max: self.stream_idmp_maxsize },
+            message_window: MessageWindow {
+                duration_s: self.stream_idmp_duration,
+                size_max: self.stream_idmp_maxsize,
+            },
             compresses_dumps: self.files().flag("rdbcompression") != Some(false),
             ..Settings::default()
         };

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 /// Options for running as one of several static nodes.
 #[derive(Args, Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Run as one of the nodes in this file: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}. A node may also have the fields "resp" (its
     /// RESP port), "cores" (its number of cores, default 1), "tls" (its --tls-port) and "hostname" (the name in its certificate)
     #[arg(long, env = "RINGWISE_NODES", value_name = "FILE.json")]
@@ -34,18 +34,18 @@ pub struct Options {
     /// Also read commands from standard input, like `dht client`, and send each to the node that stores its key. The server
     /// stops at the end of the input
     #[arg(long, env = "RINGWISE_PROMPT")]
-    pub prompt: bool,
+    pub(crate) prompt: bool,
 }
 
 /// This node's identity in a list of static nodes.
 #[derive(Clone, Debug)]
-pub struct This {
+pub(crate) struct This {
     /// This node's ID, which is its index in `nodes`.
-    pub id: NodeId,
+    pub(crate) id: NodeId,
     /// All nodes, including this one.
-    pub nodes: Vec<Node>,
+    pub(crate) nodes: Vec<Node>,
     /// How keys are assigned to nodes.
-    pub placement: Rule,
+    pub(crate) placement: Rule,
 }
 
 impl Options {
@@ -59,7 +59,7 @@ impl Options {
     ///
     /// # Errors
     /// Status 2 if the list is invalid or does not contain this node.
-    pub fn this(&self, listen: IpAddr, frame_port: u16) -> Result<Option<This>, ExitError> {
+    pub(crate) fn this(&self, listen: IpAddr, frame_port: u16) -> Result<Option<This>, ExitError> {
         self.find(&[listen], Some(frame_port), None)
     }
 
@@ -127,13 +127,13 @@ impl This {
 
     /// Returns this node's entry in the list.
     #[must_use]
-    pub fn node(&self) -> &Node {
+    pub(crate) fn node(&self) -> &Node {
         &self.nodes[usize::from(self.id.0)]
     }
 
     /// Returns the nodes that share the key space. The list is empty with `md5-mod`, where the client picks the node.
     #[must_use]
-    pub fn sharing(&self) -> Vec<Node> {
+    pub(crate) fn sharing(&self) -> Vec<Node> {
         match self.placement {
             Rule::Md5Mod => Vec::new(),
             Rule::Ring => self.nodes.clone(),
@@ -146,7 +146,7 @@ impl This {
     ///
     /// # Errors
     /// Status 2 if the wrong number of cores was chosen, or too few are allowed.
-    pub fn cores(&self, chosen: Vec<usize>, allowed: Vec<usize>) -> Result<Vec<usize>, ExitError> {
+    pub(crate) fn cores(&self, chosen: Vec<usize>, allowed: Vec<usize>) -> Result<Vec<usize>, ExitError> {
         let count = usize::from(self.node().cores);
         let id = self.id.0;
         match (self.placement, chosen.len()) {
@@ -168,7 +168,7 @@ impl This {
     ///
     /// # Errors
     /// Status 2 if the two differ, because other nodes would redirect clients to the wrong port.
-    pub fn resp_port(&self, given_port: Option<u16>) -> Result<Option<u16>, ExitError> {
+    pub(crate) fn resp_port(&self, given_port: Option<u16>) -> Result<Option<u16>, ExitError> {
         let listed = self.node().resp.map(|at| at.port());
         match (given_port, listed) {
             (Some(given_port), Some(listed)) if given_port != listed => Err(ExitError::misuse(format!(

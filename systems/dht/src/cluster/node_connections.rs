@@ -10,9 +10,9 @@
 //! greeting frame, which contains the word `nodes`, the fingerprint of the sender's list, and credentials if users are configured. A node
 //! with a different list refuses the connection, and requests that arrive from another node are never forwarded again.
 
+use crate::config::Config;
 use crate::timer::Timer;
 use core::time::Duration;
-use crate::config::Config;
 use dht_data::config::auth::Users;
 use dht_data::config::nodes::{Node, fingerprint};
 use dht_data::protocol::reply::ReplyTo;

@@ -16,11 +16,11 @@
 //! whenever they connect. The replies are therefore cached for each address, until the epoch (version) of the slot map changes.
 
 use super::listing::{ListedNode, Listing, id_of, push_range};
+use crate::config::Config;
 use dht_data::commands::server_command::ClusterQuery;
+use dht_data::config::network::Announce;
 use dht_data::config::nodes::Node;
 use dht_data::config::tls::TlsSetup;
-use crate::config::Config;
-use dht_data::config::network::Announce;
 use dht_data::keyspace::store::StoreId;
 use machine::{Blob, NodeId, ShardInfo};
 use state::{Member, Placement};

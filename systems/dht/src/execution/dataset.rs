@@ -3,6 +3,7 @@
 //! A [transaction](super::transaction) may borrow single keys or all stores. Borrowed data still counts as this core's memory.
 
 use crate::cluster::Cluster;
+use crate::config::Config;
 use crate::execution::clock::Clock;
 use crate::execution::locks::Access;
 use crate::execution::outbox::{Outbox, Shipment};
@@ -12,7 +13,6 @@ use crate::log::SEQUENCER;
 use crate::shard_map::Shard;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
-use crate::config::Config;
 use dht_data::keyspace::Keyspace;
 use dht_data::keyspace::apply::{apply_on_follower, apply_part_on_follower};
 use dht_data::keyspace::directory::TopicKind;

@@ -12,6 +12,7 @@ mod stops;
 mod waiters;
 
 use crate::cluster::Cluster;
+use crate::config::Config;
 use crate::execution::checks::Checks;
 use crate::execution::claims::borrower::Borrower;
 use crate::execution::dataset::Dataset;
@@ -47,7 +48,6 @@ use crate::stats::Stats;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::replicaof::ReplicaOfStatus;
 use dht_data::commands::names::CommandNames;
-use crate::config::Config;
 use dht_data::keyspace::common::Common;
 use dht_data::keyspace::store::StoreId;
 use machine::{CoreId, Parcel, Recovered, Seed, ShardInfo};
@@ -114,7 +114,12 @@ impl Engine {
             slot_states: SlotStates::default(),
             scheduler: Scheduler::default(),
             borrower: Borrower::default(),
-            memory: MemoryLimit::new(shard, config.settings.limits.memory_max, config.settings.limits.policy, seed),
+            memory: MemoryLimit::new(
+                shard,
+                config.settings.limits.memory_max,
+                config.settings.limits.policy,
+                seed,
+            ),
             following: Following::default(),
             rearrangement: Rearrangement::default(),
             scripts: Scripts::new(config.hooks.warn),
@@ -145,11 +150,7 @@ impl Engine {
     }
 
     /// Ends the recovery. On core 0, it then starts the sequencer or the replica.
-    pub(crate) fn start(
-        &mut self,
-        config: &Config,
-        cx: &mut impl DhtContext,
-    ) {
+    pub(crate) fn start(&mut self, config: &Config, cx: &mut impl DhtContext) {
         let replication = config.replication.as_ref();
         let Outcome { summary, is_replicated, stored } = match self.shared_outcome.take() {
             Some(outcome) => *outcome,

@@ -1,6 +1,9 @@
 //! This core's side of [REPLICAOF](crate::replicaof): it refuses the commands that are forbidden while the node follows a Redis primary,
 //! and yields the batches of changes that arrive from the primary.
 
+use crate::config::Config;
+use crate::config::exit_cause::ExitReport;
+use crate::config::replication::Replication;
 use crate::execution::outbox::{Outbox, ReplicaOfEvent, Shipment};
 use crate::execution::raft_state::Replicated;
 use crate::execution::replies::{self, Header, Kind};
@@ -9,8 +12,6 @@ use crate::log::SEQUENCER;
 use crate::log::recovery::Summary;
 use crate::membership::member_list::FOUNDER;
 use crate::message::{DhtContext, LogState};
-use crate::config::exit_cause::ExitReport;
-use crate::config::replication::Replication;
 use crate::replicaof::batch::Batch;
 use crate::replicaof::{Answer, Node, Order, PRIMARY_IS_DHT, Receiver};
 use crate::stats::replicaof::ReplicaOfStatus;
@@ -19,7 +20,6 @@ use core::time::Duration;
 use dht_data::commands::request;
 use dht_data::commands::row::{Command, Flags, Handler, READONLY, WRITE};
 use dht_data::commands::server_command::RoleChange;
-use crate::config::Config;
 use dht_data::config::replica_of::Primary;
 use dht_data::keyspace::journal::Journal;
 use dht_data::keyspace::upstream::Upstream;

@@ -1,6 +1,7 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
 use crate::arrangement::load::CoreLoad;
+use crate::config::dumps::SaveIntervals;
 use crate::execution::claims::message::{KeyClaim, ToBorrower};
 use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::script_control::ScriptControl;
@@ -9,7 +10,6 @@ use crate::failed_logins::LoginSource;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::{ClientLoad, DhtContext, MemoryUse, Message};
-use crate::config::dumps::SaveIntervals;
 use crate::replicaof::Order;
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;

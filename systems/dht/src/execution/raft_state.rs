@@ -1,11 +1,11 @@
 //! The Raft role and the lease of a replicated node, as one core sees them.
 
 use crate::cluster::Cluster;
+use crate::config::replication::Replication;
 use crate::execution::directives::Directives;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
-use crate::config::replication::Replication;
 use crate::replication::directive::{Directive, STALENESS_MAX};
 use crate::shard_map::topology::Topology;
 use dht_data::keyspace::common::{Common, Source};

@@ -53,8 +53,7 @@ impl CoreSettings {
             store.stream_chunk_max = encoding.stream_chunk_max();
             store.message_window = settings.message_window;
             store.has_other_nodes = self.has_other_nodes;
-            store.whole_bytes_max =
-                self.small_bytes_max.unwrap_or(WHOLE_BYTES_MAX);
+            store.whole_bytes_max = self.small_bytes_max.unwrap_or(WHOLE_BYTES_MAX);
             store.programs.interpreter.set_memory_max(settings.scripts.memory_max);
             store.users.context = rule_context(settings.logins.grants_all_channels);
         }

@@ -7,11 +7,11 @@ mod salvage;
 mod shards;
 mod stream_requests;
 
-use core::fmt::NumBuffer;
 use crate::log::flushes::Flushes;
 use crate::log::loader::Loader;
 use crate::log::recovery::Recovery;
 use crate::log::replicated::Placement;
+use core::fmt::NumBuffer;
 use dht_data::keyspace::databases::visit_slot;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
@@ -22,9 +22,8 @@ use machine::{Recovered, Seed, WallTime};
 pub(super) use rebuild::rebuild;
 use state::{Entry, Slot};
 pub use stream_requests::StreamRequests;
-pub use wire::Outcome;
 use wire::resp::Limits;
-pub use wire::resp::{Reader, Replies, Reply, ReplyLimits, write_request};
+use wire::resp::{Reader, Replies, ReplyLimits, write_request};
 
 /// Appends the request that sets a key.
 pub fn write_set(into: &mut Vec<u8>, key: &[u8], value: &[u8], expiry: Option<WallTime>) {

@@ -151,7 +151,7 @@ impl Loader {
 
     /// Returns the outcome for a key of an RDB file if it is a string, which need not be stored for that.
     #[must_use]
-    pub fn load_string<'k>(&self, key: &'k RdbKey<'_>) -> Option<Loaded<'k>> {
+    pub(crate) fn load_string<'k>(&self, key: &'k RdbKey<'_>) -> Option<Loaded<'k>> {
         let Decoded::String(value) = &key.value else { return None };
         Some(match key.expiry_ms.map(expiry_at) {
             Some(expiry) if expiry <= self.now => Loaded::Expired,

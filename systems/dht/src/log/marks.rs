@@ -1,7 +1,7 @@
 //! Finds the [`LogMark`] at which a stored log ends, without applying its effects.
 
-use crate::log::record;
 use crate::config::dumps::LogMark;
+use crate::log::record;
 use machine::Recovered;
 
 /// Follows the snapshot parts and records of a log.

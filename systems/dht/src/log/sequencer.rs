@@ -3,12 +3,12 @@
 //! The sequencer parses nothing, and passes the buffers of the cores to the runtime. It makes all cores stop reading requests while the disk is slow, and makes them refuse
 //! writes while the disk is full. This bounds the amount of effects that wait here.
 
+use crate::config::dumps::LogMark;
 use crate::log::record::{PIECE_MAX, write_pieces};
 use crate::log::recovery::Summary;
 use crate::log::snapshots::Snapshots;
 use crate::log::unwritten::Unwritten;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
-use crate::config::dumps::LogMark;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
@@ -232,7 +232,9 @@ impl Sequencer {
         let awaited = match (self.state, self.durability) {
             (LogState::Refusing(error), _) => return Err(error),
             (_, Durability::Memory) => self.snapshots.begin_without_log(cx).map(Awaited::Snapshot),
-            (_, Durability::Batch | Durability::Write | Durability::Sync) => Some(Awaited::Log(self.append_and_sync(cx))),
+            (_, Durability::Batch | Durability::Write | Durability::Sync) => {
+                Some(Awaited::Log(self.append_and_sync(cx)))
+            }
         };
         Ok((self.mark, awaited))
     }

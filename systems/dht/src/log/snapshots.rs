@@ -6,6 +6,7 @@
 //! grants new credit when the disk can accept more. When all chunks have arrived and the log is durable up to the point, the snapshot is
 //! committed and replaces the log up to that point. If anything fails, the previous snapshot stays.
 
+use crate::config::Config;
 use crate::log::SEQUENCER;
 use crate::log::record;
 use crate::log::recovery::Summary;
@@ -13,7 +14,6 @@ use crate::message::{DhtContext, FromSequencer, Message, RequestOutcome, ToSeque
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
 use core::time::Duration;
-use crate::config::Config;
 use dht_data::config::Durability;
 use dht_data::protocol::errors::{Error, StorageError};
 use machine::{CoreId, Instant, LogPosition, StorageEvent};

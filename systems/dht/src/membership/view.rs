@@ -17,7 +17,7 @@ pub struct View {
     /// The number of the leader, if one is known.
     pub leader: Option<u16>,
     /// The number of times that this node has learned of a new leader since its start.
-    pub elections: u64,
+    pub(crate) elections: u64,
     /// The number of snapshot transfers that this node has begun as a leader since its start.
     pub transfers: u64,
     /// This node is receiving a snapshot, or has yet to receive its first snapshot.
@@ -44,7 +44,7 @@ pub struct MemberView {
     pub is_reachable: bool,
     /// Whether connections to the member are made without TLS, because either the member or this node is known not to offer TLS.
     pub is_plain: bool,
-    pub is_disk_full: bool,
+    pub(crate) is_disk_full: bool,
     pub is_disk_hung: bool,
     /// If the member's disk is slow, the time in which a write becomes durable.
     pub slow_disk_ms: Option<u64>,
@@ -57,14 +57,14 @@ pub struct MemberView {
     /// The other members to which the member reports that it has no link.
     pub unlinked: Vec<u16>,
     /// The checksums of the member's data and of this node's data differed in the last periodic comparison.
-    pub has_different_data: bool,
+    pub(crate) has_different_data: bool,
     /// A description of each option in which the member differs from this node.
     pub different_options: Vec<String>,
     /// The index of the last log entry that the member is known to have. On a follower, the indexes of the other members may be a second
     /// out of date.
     pub index: u64,
     /// While this node sends a snapshot to the member, the number of bytes that have arrived.
-    pub snapshot_bytes: Option<u64>,
+    pub(crate) snapshot_bytes: Option<u64>,
 }
 
 /// The role of a member in the Raft group.

@@ -334,8 +334,8 @@ impl Commands {
 
 #[cfg(test)]
 mod tests {
-    use core::assert_matches;
     use super::*;
+    use core::assert_matches;
 
     const ID: &str = "0123456789012345678901234567890123456789";
     /// A snapshot without a checksum. It has the key `k` in database 2, and its stream continues in database 3.

@@ -3,11 +3,11 @@
 
 use super::batch::Work;
 use super::decoder::{Decoder, Fault, PROBE, Step};
+use crate::config::Config;
 use crate::message::DhtContext;
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
 use core::time::Duration;
-use crate::config::Config;
 use dht_data::config::replica_of::{Primary, ReplicaOf};
 use dht_data::keyspace::journal::Journal;
 use dht_data::keyspace::upstream::Upstream;
@@ -88,7 +88,7 @@ impl Link {
             (user, password) => send(conn, &[b"AUTH", user, password], cx),
         }
         let network = &node.config.network;
-let port = network.tls.port.filter(|_| *uses_tls).or(network.resp.map(|at| at.port()));
+        let port = network.tls.port.filter(|_| *uses_tls).or(network.resp.map(|at| at.port()));
         let port = port.unwrap_or(0).to_string();
         let options: [&[&[u8]]; 3] = [
             &[b"REPLCONF", b"listening-port", port.as_bytes()],

@@ -4,7 +4,7 @@ use crate::config::exit_cause::ExitCause;
 
 /// If a node cannot be a member with its current data directory, its error message ends with this text. A restart does not fix such an
 /// error.
-pub const TO_JOIN_AGAIN: &str = "keep this data directory until you have checked the cluster's data; to make this node a \
+pub(super) const TO_JOIN_AGAIN: &str = "keep this data directory until you have checked the cluster's data; to make this node a \
     new member, start it with --join and another, empty directory";
 
 #[derive(Debug)]

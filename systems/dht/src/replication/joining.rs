@@ -14,10 +14,10 @@ mod forming;
 
 use super::exit::TO_JOIN_AGAIN;
 use super::{Exit, Links, Raft, Reporter, START_UP_TICKS, Seeds, Shards, Status};
-use crate::log::replicated::{Checkpoint, Membership};
-use crate::membership::member_list::{FOUNDER, Member, MemberList};
 use crate::config::exit_cause::ExitCause;
 use crate::config::replication::Replication;
+use crate::log::replicated::{Checkpoint, Membership};
+use crate::membership::member_list::{FOUNDER, Member, MemberList};
 use machine::Address;
 
 /// The only member of a cluster waits for this many ticks after start-up before it serves, in case another cluster expects a member at its

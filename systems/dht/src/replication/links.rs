@@ -3,10 +3,10 @@
 use super::Status;
 use super::clocks::ClockOffset;
 use super::protocol::{self, Control};
+use crate::config::Config;
+use crate::config::replication::Replication;
 use crate::membership::member_list::{Endpoint, MemberList};
 use crate::message::DhtContext;
-use crate::config::replication::Replication;
-use crate::config::Config;
 use dht_data::protocol::archive;
 use machine::{Address, ConnId, Metrics, WallTime};
 use peers::Peers;

@@ -3,10 +3,10 @@
 //! The layout of an archive is fixed within a protocol version. A release that changes a layout adds a version to [`VERSIONS`], and keeps
 //! using the old layout on links that have agreed on the old version.
 
+use crate::config::replication::Replication;
 use crate::log::history::Mark;
 use crate::log::replicated::Checkpoint;
 use crate::membership::member_list::{Endpoint, MemberList};
-use crate::config::replication::Replication;
 use consensus::SnapshotPosition;
 use core::ops::RangeInclusive;
 use dht_data::config::tls::TlsAddress;
@@ -257,7 +257,8 @@ mod tests {
     #[test]
     fn a_release_is_recognized_by_the_features_that_it_announces() {
         let is_refused = |names: &str| {
-            status(names.split(' ').map(|name| (name.to_owned(), String::new()))).is_from_unsupported_release()
+            status(names.split(' ').map(|name| (name.to_owned(), String::new())))
+                .is_from_unsupported_release()
         };
         assert!(is_refused("maxmemory"));
         assert!(is_refused("shard stored-settings idempotent-producers"), "release 0.1.4");

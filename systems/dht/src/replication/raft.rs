@@ -5,12 +5,12 @@ mod leadership;
 
 use super::links::process_id;
 use super::{Directives, Exit, Links};
+use crate::config::replication::Replication;
 use crate::log::record::{self, RecordReader};
 use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placement, Stored};
 use crate::log::sequencer::acknowledge;
 use crate::membership::member_list::{Endpoint, FOUNDER, MemberList};
 use crate::message::DhtContext;
-use crate::config::replication::Replication;
 use crate::shard_map::ShardMap;
 use bytes::Bytes;
 use consensus::{Effect, Group, Replay};

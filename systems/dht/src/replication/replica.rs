@@ -20,18 +20,18 @@ use super::protocol::{self, Control};
 use super::transfer::Transfers;
 use super::views::Views;
 use super::{Directives, Exit, Links, Raft, Reporter, Shards};
+use crate::config::Config;
+use crate::config::exit_cause::ExitReport;
+use crate::config::replication::Replication;
 use crate::log::record;
 use crate::log::recovery::Summary;
 use crate::log::replicated::Stored;
 use crate::log::sequencer::LogInput;
 use crate::log::snapshots::Snapshots;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToReplica, ToSequencer};
-use crate::config::replication::Replication;
 use crate::timer::Timer;
 use bytes::Bytes;
 use core::time::Duration;
-use crate::config::Config;
-use crate::config::exit_cause::ExitReport;
 use dht_data::config::stored_settings::StoredSettings;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
 
@@ -110,11 +110,7 @@ impl Replica {
     }
 
     /// Records this node's options, which may have changed.
-    pub(crate) fn set_options(
-        &mut self,
-        config: &Config,
-        stored: Option<&StoredSettings>,
-    ) {
+    pub(crate) fn set_options(&mut self, config: &Config, stored: Option<&StoredSettings>) {
         let effective = Options::effective(&self.config, &config.settings, config.acl.is_open());
         self.shards.states.set_options(&effective);
         self.options = Options::new(effective, stored);
@@ -362,9 +358,7 @@ impl Replica {
     fn exit(&mut self, exit: Exit, cx: &mut impl DhtContext) {
         match exit {
             Exit::Fail(why) if !self.raft.has_ended() => cx.fail(&why),
-            Exit::FailBecause(cause, why) if !self.raft.has_ended() => {
-                self.exit_report.fail(cause, &why, cx)
-            }
+            Exit::FailBecause(cause, why) if !self.raft.has_ended() => self.exit_report.fail(cause, &why, cx),
             Exit::Reload(why) if !self.raft.has_ended() && self.drained == 0 => {
                 cx.restart(&format!("{why}, so the node reloads its data from disk"))
             }

@@ -21,10 +21,10 @@ mod states;
 pub(crate) use events::ShardEvent;
 
 use super::{Exit, RESOLVE_TICKS, Raft, Reporter, Seeds, Status};
+use crate::config::replication::Replication;
 use crate::log::replicated::Placement;
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::config::replication::Replication;
 use crate::shard_map::operation::MoveProgress;
 use awareness::Awareness;
 use coordinator::Coordination;

@@ -7,6 +7,7 @@
 
 use crate::clients::Clients;
 use crate::clients::session::{Awaited, Session};
+use crate::config::Config;
 use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::message::{ArchivedProgress, DhtContext, Message, ToReplica};
@@ -14,7 +15,6 @@ use core::time::Duration;
 use dht_data::commands::row::Command;
 use dht_data::commands::server_command::Acknowledgements;
 use dht_data::commands::table::id_of;
-use crate::config::Config;
 use dht_data::config::Durability;
 use dht_data::protocol::errors::Result;
 

@@ -1,12 +1,12 @@
 //! The ACL commands that need the connection or the process. Pool threads read and write the ACL file.
 
-use data_encoding::HEXLOWER;
 use super::node::Node;
 use super::submission::submit_shard_change;
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
 use crate::message::DhtContext;
+use data_encoding::HEXLOWER;
 use dht_data::acl::file;
 use dht_data::commands::acl_rules::rule_context;
 use dht_data::commands::args::Args;
@@ -121,7 +121,8 @@ pub(super) fn on_file_work_done(
 /// would surprise an operator who has just edited the configuration. Call this function after recovery.
 pub(super) fn warn_of_overridden_users(engine: &Engine, node: &Node) {
     const NAMES_MAX: usize = 10;
-    let (Some(store), Some(warn), 0) = (engine.data.stores.first(), node.config.hooks.warn, node.shard.core.0)
+    let (Some(store), Some(warn), 0) =
+        (engine.data.stores.first(), node.config.hooks.warn, node.shard.core.0)
     else {
         return;
     };

@@ -25,7 +25,8 @@ impl Dht {
         {
             return Err(format!("ERR No such user '{user}'").into());
         }
-        if matches!(query, Query::ClusterStatus | Query::ChangeCluster(_)) && self.node.config.replication.is_none()
+        if matches!(query, Query::ClusterStatus | Query::ChangeCluster(_))
+            && self.node.config.replication.is_none()
         {
             return Err(NOT_REPLICATED);
         }

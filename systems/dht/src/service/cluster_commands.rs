@@ -22,7 +22,8 @@ pub(super) fn describe(
     cx: &mut impl DhtContext,
 ) -> Result {
     let server_name = cx.tls_session(session.conn).and_then(|tls| tls.server_name);
-    let client = Client { server_name: server_name.as_deref(), ..session.as_cluster_client(&node.config.network.tls) };
+    let client =
+        Client { server_name: server_name.as_deref(), ..session.as_cluster_client(&node.config.network.tls) };
     if node.config.replication.is_none() {
         let text = engine.cluster.reply(query, &node.config, client, session.version());
         clients.reply(session, |reply| reply.raw(Piece::Blob(text)));

@@ -1,14 +1,14 @@
 //! CONFIG GET, and the choice of the subsystem that executes a CONFIG SET.
 
-use data_encoding::HEXLOWER;
 use super::dumps::Dumps;
 use super::submission::submit_shard_change;
 use super::{Dht, following, settings};
-use crate::config::Config;
 use crate::clients::session::Session;
+use crate::config::Config;
 use crate::execution::outbox::DumpRequest;
 use crate::message::DhtContext;
 use crate::stats::replication;
+use data_encoding::HEXLOWER;
 use dht_data::acl::user::{DEFAULT, PasswordHash};
 use dht_data::commands::args::Args;
 use dht_data::commands::replicaof::in_config_set;
@@ -102,7 +102,9 @@ impl Dht {
         let view = self.engine.role.optional_view().map(|view| view.for_client(session.info.is_tls));
         let Config { settings, acl, .. } = &self.node.config;
         let acl_file = acl.file.as_ref().map(|file| file.path.display().to_string());
-        let mut wanted: Vec<(&[u8], String)> = self.node.parameters(settings)
+        let mut wanted: Vec<(&[u8], String)> = self
+            .node
+            .parameters(settings)
             .into_iter()
             .filter(|(name, _)| *name != "save" || self.dumps.is_none())
             .chain(self.dumps.iter().flat_map(|dumps| dumps.parameters()))

@@ -146,10 +146,14 @@ impl Dht {
         if let Some(command) = parsed.command.filter(|_| session.port == Port::Sentinel) {
             return self.execute_at_sentinel_port(session, command, parsed, cx);
         }
-        let Some(command) =
-            parsed.command.filter(|command| !command.has(REPLICATED) || self.node.config.replication.is_some())
+        let Some(command) = parsed
+            .command
+            .filter(|command| !command.has(REPLICATED) || self.node.config.replication.is_some())
         else {
-            if words[0] == PIPE_COMMAND && self.node.config.replication.is_some() && session.port != Port::Sentinel {
+            if words[0] == PIPE_COMMAND
+                && self.node.config.replication.is_some()
+                && session.port != Port::Sentinel
+            {
                 return self.gateway().accept_preamble(session, &words[1..]);
             }
             // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the

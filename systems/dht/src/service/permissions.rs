@@ -140,7 +140,9 @@ impl Permissions<'_> {
             AclEvent::FailedLogin(source, password) => {
                 self.state.failed_logins.record_guess(source, password.0, cx.now())
             }
-            AclEvent::Log(entry) => self.state.log.add(entry, self.node.config.settings.logins.log_max as usize),
+            AclEvent::Log(entry) => {
+                self.state.log.add(entry, self.node.config.settings.logins.log_max as usize)
+            }
             AclEvent::DeniedInScript(conn, denial) => {
                 let client =
                     self.clients.get(conn).map(|session| session.describe(cx.now(), self.node.shard.core.0));

@@ -35,7 +35,8 @@ impl Dht {
             unreachable!("a container has been resolved")
         };
         session.info.note_command(request.command);
-        if self.node.config.replication.is_some() && self.gateway().execute_routing_command(session, request.command)
+        if self.node.config.replication.is_some()
+            && self.gateway().execute_routing_command(session, request.command)
         {
             return;
         }

@@ -7,10 +7,10 @@ use super::node::Node;
 use super::submission::submit_shard_change;
 use crate::clients::Clients;
 use crate::clients::session::Session;
+use crate::config::{Config, container_memory};
 use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
-use crate::config::{Config, container_memory};
 use dht_data::commands::row::Command;
 use dht_data::commands::table::id_of;
 use dht_data::config::Durability;
@@ -46,7 +46,8 @@ pub(super) struct NodeSettings {
 impl NodeSettings {
     /// After a restart in place, this function restores the changes that applied only to this node.
     pub(super) fn new(config: &Config) -> Self {
-        let restored = config.replication.as_ref().and_then(|replication| archive::decode(&replication.restart_memory));
+        let restored =
+            config.replication.as_ref().and_then(|replication| archive::decode(&replication.restart_memory));
         Self {
             configured: config.settings.clone(),
             changes: restored.unwrap_or_default(),
@@ -120,12 +121,13 @@ impl NodeSettings {
     /// surprise an operator who has just edited the configuration.
     fn warn_of_overridden_settings(&mut self, engine: &Engine, node: &Node) {
         let Some(stored) = &engine.common.settings else { return };
-        let overridden: Vec<String> = node.parameters(&node.config.settings)
-                .into_iter()
-                .zip(node.parameters(&self.configured))
-                .filter(|((name, value), (_, own))| stored.contains(name) && value != own)
-                .map(|((name, value), (_, own))| format!("{name} is {value:?} instead of {own:?}"))
-                .collect();
+        let overridden: Vec<String> = node
+            .parameters(&node.config.settings)
+            .into_iter()
+            .zip(node.parameters(&self.configured))
+            .filter(|((name, value), (_, own))| stored.contains(name) && value != own)
+            .map(|((name, value), (_, own))| format!("{name} is {value:?} instead of {own:?}"))
+            .collect();
         for difference in overridden.iter().filter(|text| !self.overridden.contains(text)) {
             node.warn(&format!(
                 "a CONFIG SET that the cluster has stored overrides this node's configuration: {difference}; REPLICATION UNSET removes a \
@@ -150,8 +152,7 @@ impl NodeSettings {
 
 /// Whether a request is a CONFIG SET that the leader must execute.
 pub(super) fn configures_shard(command: &Command, words: &[&[u8]]) -> bool {
-    command.name == "config|set"
-        && words[2..].iter().step_by(2).any(|name| stored_name(name).is_some())
+    command.name == "config|set" && words[2..].iter().step_by(2).any(|name| stored_name(name).is_some())
 }
 
 pub(super) fn store(

@@ -2,11 +2,11 @@
 
 use crate::clients::Clients;
 use crate::clients::session::Session;
+use crate::config::Config;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, RequestOutcome, ToSequencer};
 use crate::stats::info::SnapshotInfo;
 use dht_data::commands::server_command::SnapshotRequest;
-use crate::config::Config;
 use dht_data::protocol::errors::{Result, StorageError};
 use dht_data::protocol::reply::ReplyTo;
 use machine::id::Key;

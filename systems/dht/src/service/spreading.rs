@@ -231,10 +231,10 @@ fn random_arrangement(cores: u16, random: &mut Rng) -> Arrangement {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
     use dht_data::commands::request::{Request, RequestTracking};
     use dht_data::commands::row::ProgramName;
     use dht_data::commands::table;
-    use crate::config::Config;
     use dht_data::protocol::buffer::Buffer;
     use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
     use machine::{ConnId, NodeId, Ticket};

@@ -23,10 +23,10 @@ use super::{Dht, acl_commands};
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
 use crate::cluster::node_connections::NodeConnections;
+use crate::config::Config;
 use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
-use crate::config::Config;
 use crate::stats::metrics_server;
 use dht_data::commands::names::CommandNames;
 use dht_data::config::Durability;
@@ -62,7 +62,9 @@ impl Dht {
             trackers: TrackerState::default(),
             snapshots: SnapshotRequests::default(),
             dumps: config.dumps.clone().map(|settings| Box::new(Dumps::new(settings, shard.core))),
-            dump_scheduler: config.dumps.clone()
+            dump_scheduler: config
+                .dumps
+                .clone()
                 .filter(|_| shard.core == SEQUENCER)
                 .map(|settings| Box::new(Scheduler::new(settings, &config, shard.cores))),
             exports: Exports::new(config.hooks.warn),

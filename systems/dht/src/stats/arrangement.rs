@@ -1,9 +1,9 @@
 //! The node's [arrangement](crate::arrangement) in INFO, in `/metrics` and on the status page.
 
 use crate::arrangement::{Arrangement, Reason};
-use serde_json::{Value, json};
 use machine::Metrics;
 use rkyv::{Archive, Deserialize, Serialize};
+use serde_json::{Value, json};
 
 const ACTIVE_CORES: &str = "ringwise_dht_active_cores";
 const DATA_CORES: &str = "ringwise_dht_data_cores";

@@ -27,100 +27,100 @@ pub struct CoreStats {
     pub bytes: u64,
     pub connections: u64,
     /// Clients whose command has blocked.
-    pub blocked: u64,
-    pub blocked_with_timeout: u64,
+    pub(crate) blocked: u64,
+    pub(crate) blocked_with_timeout: u64,
     /// The number of keys that clients are waiting for, and how many of those keys would end a wait if they were deleted.
-    pub blocking_keys: u64,
-    pub blocking_keys_on_deletion: u64,
+    pub(crate) blocking_keys: u64,
+    pub(crate) blocking_keys_on_deletion: u64,
     /// Clients that have subscribed to a channel or a pattern.
     pub subscribers: u64,
     /// The channels, patterns and shard channels that have subscribers on any core.
-    pub topics: [u64; 3],
+    pub(crate) topics: [u64; 3],
     /// The first of four counters for CLIENT TRACKING. `tracking_clients` counts the clients that use it, and `tracking_keys` the tracked
     /// keys. `tracking_items` counts each key once per client that tracks it. `tracking_prefixes` counts the node's broadcast prefixes.
-    pub tracking_clients: u64,
-    pub tracking_keys: u64,
-    pub tracking_items: u64,
-    pub tracking_prefixes: u64,
+    pub(crate) tracking_clients: u64,
+    pub(crate) tracking_keys: u64,
+    pub(crate) tracking_items: u64,
+    pub(crate) tracking_prefixes: u64,
     /// The queues of blocked commands that are kept in memory.
-    pub waiter_queues: u64,
+    pub(crate) waiter_queues: u64,
     pub accepted: u64,
     /// Connections that were rejected because of `maxclients`.
-    pub rejected: u64,
+    pub(crate) rejected: u64,
     /// Failed logins and forbidden requests, indexed by [`Reason`](dht_data::acl::denial::Reason).
     pub denied: [u64; 4],
     /// Logins that were refused because of `max-failed-logins`.
-    pub limited_logins: u64,
+    pub(crate) limited_logins: u64,
     /// Requests with an unknown command.
-    pub unknown_commands: u64,
-    pub hits: u64,
-    pub misses: u64,
+    pub(crate) unknown_commands: u64,
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
     pub expired: u64,
-    pub expired_actively: u64,
-    pub expired_fields: u64,
+    pub(crate) expired_actively: u64,
+    pub(crate) expired_fields: u64,
     /// The keys that were removed by flushing a database.
-    pub flushed: u64,
+    pub(crate) flushed: u64,
     /// The large collections and the tables that wait to be freed.
-    pub garbage: u64,
+    pub(crate) garbage: u64,
     /// Requests forwarded to other cores, requests forwarded to other nodes, and failed requests to other nodes.
-    pub forwarded_to_core: u64,
+    pub(crate) forwarded_to_core: u64,
     pub forwarded: u64,
-    pub forward_failures: u64,
+    pub(crate) forward_failures: u64,
     /// Bytes of requests read.
-    pub bytes_in: u64,
+    pub(crate) bytes_in: u64,
     pub recent: RecentTraffic,
     /// The memory used by connections and their waiting replies, in bytes.
-    pub client_bytes: u64,
+    pub(crate) client_bytes: u64,
     pub evicted: u64,
-    pub evicted_scripts: u64,
+    pub(crate) evicted_scripts: u64,
     /// These fields concern the lists that `--job-queues` names. `requeued_jobs` counts the popped elements that a new leader pushed back,
     /// because the client may not have received them. `unprotected_jobs` counts the elements that were popped without keeping a copy, and
     /// so could not be pushed back. CONFIG RESETSTAT resets neither.
-    pub requeued_jobs: u64,
-    pub unprotected_jobs: u64,
-    pub programs: ProgramStats,
+    pub(crate) requeued_jobs: u64,
+    pub(crate) unprotected_jobs: u64,
+    pub(crate) programs: ProgramStats,
     /// Clients closed because they were idle.
-    pub idle_closed: u64,
+    pub(crate) idle_closed: u64,
     /// Clients closed because they did not read their replies.
-    pub overfull_closed: u64,
+    pub(crate) overfull_closed: u64,
     /// Records appended to the log.
-    pub log_runs: u64,
+    pub(crate) log_runs: u64,
     /// A histogram of the number of changes that became durable together, with logarithmic buckets.
-    pub log_groups: Vec<u64>,
+    pub(crate) log_groups: Vec<u64>,
     /// Replies that wait until the log is durable.
-    pub log_held: u64,
+    pub(crate) log_held: u64,
     /// Records and parts of snapshots read by the recovery.
     pub log_replayed: u64,
     /// Incomplete transactions that the recovery undid.
-    pub log_undone: u64,
+    pub(crate) log_undone: u64,
     /// Whether writes are being refused because the log cannot be written.
-    pub is_log_refused: bool,
+    pub(crate) is_log_refused: bool,
     /// Bytes of the log that a restart would read after the last snapshot.
     pub log_bytes: u64,
     /// The number of changes since the last snapshot.
-    pub unsaved: u64,
+    pub(crate) unsaved: u64,
     /// Whether a rewrite of Redis's append-only files is in progress, and whether the last one has failed.
-    pub is_rewriting: bool,
-    pub has_rewrite_failed: bool,
+    pub(crate) is_rewriting: bool,
+    pub(crate) has_rewrite_failed: bool,
     /// Snapshots finished since the start, and the bytes of the last one.
     pub snapshots: u64,
-    pub snapshot_bytes: u64,
+    pub(crate) snapshot_bytes: u64,
     /// These three fields describe the running snapshot, or else the last one. They are the number of keys copied, the number of keys that
     /// were copied early because they were about to change, and the peak memory use.
     pub snapshot_keys: u64,
-    pub snapshot_keys_ahead: u64,
-    pub snapshot_memory: u64,
+    pub(crate) snapshot_keys_ahead: u64,
+    pub(crate) snapshot_memory: u64,
     /// Requests read, by command.
-    pub by_command: Vec<u64>,
+    pub(crate) by_command: Vec<u64>,
     /// Requests refused with an error before execution, by command.
     pub refused: Vec<u64>,
     /// Requests that were executed and returned an error, by command.
     pub failed: Vec<u64>,
     /// Time that requests took, by command, in nanoseconds.
     pub nanos: Vec<u64>,
-    pub histograms: Vec<Histogram>,
+    pub(crate) histograms: Vec<Histogram>,
     /// The peak memory used by keys and values, in bytes.
-    pub bytes_peak: u64,
+    pub(crate) bytes_peak: u64,
     /// Error replies, by their first word.
     pub errors: Vec<(String, u64)>,
     /// The current state of the cluster. Only core 0 of a replicated node reports it.
@@ -146,8 +146,8 @@ pub struct ProgramStats {
     pub libraries: u64,
     pub functions: u64,
     /// The memory of the two Lua states, in bytes.
-    pub script_vm_bytes: u64,
-    pub function_vm_bytes: u64,
+    pub(crate) script_vm_bytes: u64,
+    pub(crate) function_vm_bytes: u64,
 }
 
 /// The part of the statistics that is read from the stores of a core.

@@ -1,6 +1,5 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
-use data_encoding::HEXLOWER;
 use crate::config::Host;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::stats::fields::{human, line};
@@ -9,6 +8,7 @@ use crate::stats::recent_traffic::{self, Traffic};
 use crate::stats::replication::info_lines;
 use crate::stats::runtime_stats::{CoreRuntimeStats, RuntimeStats};
 use core::fmt::Write as _;
+use data_encoding::HEXLOWER;
 use dht_data::acl::denial::Reason;
 use dht_data::commands::row::INTERNAL;
 use dht_data::commands::server_command::InfoSections;

@@ -27,9 +27,9 @@ pub(crate) const DURATION_MIN_MS: u64 = 1000;
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyReport {
     /// The number of keys and their bytes, by type tag.
-    pub by_type: [(u64, u64); Type::ALL.len()],
-    pub largest: Vec<LargeKey>,
-    pub hottest: Vec<HotKey>,
+    pub(crate) by_type: [(u64, u64); Type::ALL.len()],
+    pub(crate) largest: Vec<LargeKey>,
+    pub(crate) hottest: Vec<HotKey>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct LargeKey {
 pub struct HotKey {
     pub database: u8,
     pub name: Vec<u8>,
-    pub uses_per_second: u64,
+    pub(crate) uses_per_second: u64,
 }
 
 impl KeyReport {

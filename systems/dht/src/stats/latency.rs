@@ -16,9 +16,9 @@ pub struct LatencySeries {
     /// The kind of event, under Redis's name if there is one.
     pub event: String,
     /// The longest event ever sampled, in milliseconds.
-    pub longest_ms: u64,
+    pub(crate) longest_ms: u64,
     /// The samples, oldest first. Each is a Unix time in seconds, and the duration in milliseconds of the longest event in that second.
-    pub samples: Vec<(u64, u64)>,
+    pub(crate) samples: Vec<(u64, u64)>,
 }
 
 impl LatencySeries {

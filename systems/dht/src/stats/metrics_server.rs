@@ -4,11 +4,11 @@
 use crate::stats::arrangement;
 use crate::stats::key_survey::KeyReport;
 use crate::stats::runtime_stats::{CoreRuntimeStats, RuntimeStats, SyncStats};
-use std::collections::BTreeMap;
 use dht_data::values::Type;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
 use serde_json::json;
+use std::collections::BTreeMap;
 use web::{Asset, HttpConfig, HttpServer, Route, Tokens};
 
 const ASSETS: &[Asset] = &[

@@ -12,8 +12,8 @@ const SECOND: u64 = 1_000_000_000;
 pub struct Traffic {
     /// Requests read.
     pub commands: u64,
-    pub bytes_in: u64,
-    pub bytes_out: u64,
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
 }
 
 impl AddAssign for Traffic {

@@ -19,29 +19,29 @@ pub enum LinkState {
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkCounters {
-    pub full_syncs: u64,
-    pub partial_syncs: u64,
-    pub received_bytes: u64,
+    pub(crate) full_syncs: u64,
+    pub(crate) partial_syncs: u64,
+    pub(crate) received_bytes: u64,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaOfStatus {
-    pub upstream: Upstream,
+    pub(crate) upstream: Upstream,
     /// Whether this node is the one that connects to the primary. It is false on the followers of a shard, where only
     /// `upstream` is meaningful.
-    pub is_receiver: bool,
+    pub(crate) is_receiver: bool,
     pub state: LinkState,
     pub error: Option<String>,
-    pub counters: LinkCounters,
+    pub(crate) counters: LinkCounters,
     /// The bytes of commands that have been received but not applied.
-    pub lag_bytes: u64,
+    pub(crate) lag_bytes: u64,
     /// The time since this node was last caught up, that is, since the link was last up with no backlog.
-    pub lag_ms: u64,
-    pub silent_seconds: u64,
-    pub snapshot_read_bytes: u64,
+    pub(crate) lag_ms: u64,
+    pub(crate) silent_seconds: u64,
+    pub(crate) snapshot_read_bytes: u64,
     /// The size of the primary's snapshot. The primary announces it only if it has written the snapshot to a file
     /// first.
-    pub snapshot_bytes: Option<u64>,
+    pub(crate) snapshot_bytes: Option<u64>,
 }
 
 impl ReplicaOfStatus {

@@ -8,12 +8,12 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub struct RuntimeStats {
     /// Indexed by core.
     pub cores: Vec<CoreRuntimeStats>,
-    pub resident_bytes: u64,
+    pub(crate) resident_bytes: u64,
     /// Bytes sent on all connections.
-    pub sent_bytes: u64,
+    pub(crate) sent_bytes: u64,
     /// The process's user and system CPU time, in microseconds.
-    pub cpu_user_us: u64,
-    pub cpu_system_us: u64,
+    pub(crate) cpu_user_us: u64,
+    pub(crate) cpu_system_us: u64,
     pub syncs: SyncStats,
 }
 
@@ -22,9 +22,9 @@ pub struct RuntimeStats {
 pub struct SyncStats {
     pub count: u64,
     pub slow: u64,
-    pub last_us: u64,
+    pub(crate) last_us: u64,
     /// The age of the sync in progress, or 0.
-    pub current_us: u64,
+    pub(crate) current_us: u64,
 }
 
 /// Counters of one core since the start.
@@ -35,18 +35,18 @@ pub struct CoreRuntimeStats {
     /// Events handled. A batch of messages counts as one event.
     pub events: u64,
     /// Calls of `io_uring_enter`.
-    pub enters: u64,
-    pub completions: u64,
-    pub parks: u64,
+    pub(crate) enters: u64,
+    pub(crate) completions: u64,
+    pub(crate) parks: u64,
     /// Batches of messages received from other cores, and the median and 99th percentile of their latency.
-    pub hops: u64,
-    pub hop_median_ns: u64,
-    pub hop_late_ns: u64,
+    pub(crate) hops: u64,
+    pub(crate) hop_median_ns: u64,
+    pub(crate) hop_late_ns: u64,
     /// The number of events, and of steps of the event loop, that took longer than the stall threshold.
     pub stalls: u64,
     /// The duration and the name of the longest event or step.
-    pub longest_us: u64,
-    pub longest_in: String,
+    pub(crate) longest_us: u64,
+    pub(crate) longest_in: String,
 }
 
 const LONGEST: &str = "reactor_longest_us";

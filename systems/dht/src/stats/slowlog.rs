@@ -16,8 +16,8 @@ pub struct SlowEvent {
     /// Unique on this node.
     pub id: u64,
     /// The time at which the event ended, in microseconds since the Unix epoch.
-    pub at_us: u64,
-    pub took_us: u64,
+    pub(crate) at_us: u64,
+    pub(crate) took_us: u64,
     /// The arguments of one of the event's requests.
     pub words: Vec<Vec<u8>>,
     /// The address of the client, or the core that sent the request.

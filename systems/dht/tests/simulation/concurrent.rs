@@ -6,7 +6,7 @@ use crate::model::{HOUR_MS, Model};
 use crate::resp::{Connection, Reply, Request};
 use crate::workload::Workload;
 use crate::{Dht, NODE};
-use dht::{Durability, Config};
+use dht::{Config, Durability};
 use machine::{Instant, Seed};
 use sim::{Setup, Simulation};
 use std::collections::VecDeque;
@@ -80,8 +80,7 @@ struct Client {
 
 impl Run {
     pub(crate) fn new(seed: u64, setup: Setup<Config>, disturbances: Disturbances) -> Self {
-        let holds_replies =
-            matches!(setup.config.durability, Durability::Write | Durability::Sync);
+        let holds_replies = matches!(setup.config.durability, Durability::Write | Durability::Sync);
         let simulation = Simulation::new(seed, setup);
         let now_ms = crate::wall_ms(&simulation);
         Self {

@@ -4,7 +4,7 @@
 use crate::concurrent::{Disturbances, Run};
 use crate::history::{OPERATIONS_MAX, Required};
 use crate::{NODE, crash, durable_config, fails, racing_setup, recovered_crossings};
-use dht::{Durability, Config};
+use dht::{Config, Durability};
 use sim::{BrokenGuarantees, Counts, Faults, Setup, for_seeds};
 use std::time::Duration;
 

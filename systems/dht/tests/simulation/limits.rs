@@ -297,7 +297,7 @@ fn simulation_with_users() -> Simulation<Dht> {
     let core_ports = (0..2).map(|core| ([127, 0, 0, 1], 7000 + core).into()).collect();
     let users = Users::read("sesame\nalice:wonder\n").expect("valid users");
     let mut config = Config { acl: AccessControl::new(&users), ..config_with_frames(Limits::default()) };
-config.network.core_ports = core_ports;
+    config.network.core_ports = core_ports;
     Simulation::new(7, node_setup(config).cores(2))
 }
 

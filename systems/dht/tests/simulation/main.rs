@@ -54,14 +54,17 @@ const NODE: NodeId = NodeId(0);
 /// Returns the configuration of a node that serves RESP.
 fn config(limits: Limits) -> Config {
     Config {
- network: Network { resp: Some(([127, 0, 0, 1], 6379).into()), ..Network::default() }, settings: Settings { limits, ..Settings::default() }, ..Config::default() }
+        network: Network { resp: Some(([127, 0, 0, 1], 6379).into()), ..Network::default() },
+        settings: Settings { limits, ..Settings::default() },
+        ..Config::default()
+    }
 }
 
 /// Like [`config`], with framed text on the second listener.
 fn config_with_frames(limits: Limits) -> Config {
     let mut config = config(limits);
-config.network.frame = Some(([127, 0, 0, 1], 5050).into());
-config
+    config.network.frame = Some(([127, 0, 0, 1], 5050).into());
+    config
 }
 
 /// A node with a data directory. For half of the seeds, snapshots start automatically and often.

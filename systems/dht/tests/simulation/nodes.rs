@@ -33,7 +33,11 @@ fn nodes(count: u16, cores: u16) -> Vec<Node> {
 
 fn setup(count: u16, cores: u16) -> Setup<Config> {
     let config = Config {
-        network: Network { resp: Some(([0, 0, 0, 0], RESP).into()), frame: Some(([0, 0, 0, 0], FRAME).into()), ..Network::default() },
+        network: Network {
+            resp: Some(([0, 0, 0, 0], RESP).into()),
+            frame: Some(([0, 0, 0, 0], FRAME).into()),
+            ..Network::default()
+        },
         nodes: nodes(count, cores),
         ..config(Limits { pending_max: 20, ..Limits::default() })
     };

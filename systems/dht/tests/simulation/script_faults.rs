@@ -28,7 +28,7 @@ fn a_restarted_function_does_not_see_the_variables_of_its_first_attempt() {
 fn a_panic_fails_and_rolls_back_only_its_script() {
     let warn = |sentence: &str| assert!(!sentence.contains("a script logs"), "broken logger");
     let mut config = config(Limits::default());
-config.hooks.warn = Some(warn);
+    config.hooks.warn = Some(warn);
     let mut simulation = Simulation::<Dht>::new(1, racing_setup(1, config));
     let client = simulation.client();
     let body = "redis.call('APPEND', 'key', 'lost') pcall(redis.log, redis.LOG_WARNING, 'text')";

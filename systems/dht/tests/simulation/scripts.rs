@@ -1,11 +1,11 @@
 //! Tests long-running scripts, which the server moves to a pool thread: BUSY, SCRIPT KILL, the time limit and a failing log. Random scripts
 //! are part of the workload of `serializability` and `crashes`.
 
-use core::assert_matches;
 use crate::dump::dump;
 use crate::model::scripts::{EXCEED_BUDGET, eval, load};
 use crate::resp::{Command, Connection, Reply, Request};
 use crate::{Dht, NODE, check, config, durable_config, node_setup};
+use core::assert_matches;
 use dht::{Config, Durability, Limits};
 use sim::Simulation;
 use std::time::Duration;

@@ -11,7 +11,7 @@ fn check(name: &str, text: &str) {
     for_seeds(20, |seed| {
         let metrics = Some(([127, 0, 0, 1], 9121).into());
         let mut config = config_with_frames(Limits::default());
-config.network.metrics = metrics;
+        config.network.metrics = metrics;
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
         let setup = node_setup(config).cores(1 + (seed % 4) as u16).faults(faults);
         let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);

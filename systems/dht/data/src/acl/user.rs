@@ -1,9 +1,9 @@
 //! A user: its passwords and selectors (sets of allowed commands, keys and channels), and the rules of ACL SETUSER that change them.
 
-use data_encoding::HEXLOWER;
 use crate::acl::selector::{RuleContext, RuleResult, Selector, has_separator};
 use crate::protocol::errors::shown;
 use core::fmt;
+use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 use wire::auth::is_same;
 

@@ -3,7 +3,6 @@
 //! Each core's store has a copy of the users. Commands that read or change users are therefore ordered and replicated like commands on
 //! keys.
 
-use data_encoding::HEXLOWER;
 use crate::acl::file;
 use crate::acl::selector::Selector;
 use crate::acl::table::USERS_MAX;
@@ -15,6 +14,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::user_store::{UserChange, replacement};
 use crate::protocol::errors::Result;
 use crate::protocol::reply::Reply;
+use data_encoding::HEXLOWER;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;

@@ -1,6 +1,5 @@
 //! The commands that list or count the keys of a database, and the options that all scans share.
 
-use core::fmt::NumBuffer;
 use crate::commands::args::Args;
 use crate::commands::keys::DANGEROUS;
 use crate::commands::row::*;
@@ -10,6 +9,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::Reply;
 use crate::values::Type;
+use core::fmt::NumBuffer;
 use state::Entry;
 use wire::resp::{Version, Writer};
 

@@ -1,6 +1,5 @@
 //! Replies to the server commands that need no state of a connection or of the server. Scripts can use these commands too.
 
-use core::fmt::NumBuffer;
 use crate::commands::describe::describe;
 use crate::commands::help;
 use crate::commands::names::CommandNames;
@@ -8,6 +7,7 @@ use crate::commands::server_command::{FixedReply, ServerCommand};
 use crate::config::REDIS_VERSION;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use core::fmt::NumBuffer;
 use machine::WallTime;
 use wire::resp::Writer;
 

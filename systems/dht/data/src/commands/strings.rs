@@ -1,6 +1,5 @@
 //! The commands on strings and counters.
 
-use core::fmt::NumBuffer;
 use crate::commands::args::{Args, MILLIS, SECONDS, TimeUnit};
 use crate::commands::row::*;
 use crate::commands::set_options::{self, COMPARISONS, Condition, SetOptions, Syntax};
@@ -10,6 +9,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::ValueRef;
 use crate::values::long_double::LongDouble;
+use core::fmt::NumBuffer;
 use machine::blob::BLOB_MIN;
 use state::{Expiry, Value, View};
 

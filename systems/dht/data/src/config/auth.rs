@@ -1,29 +1,23 @@
 //! Users with passwords and full access, as `--auth-file` defines them.
 //!
-//! A login is compared with the credentials of every user, in constant time, so the timing of a refusal reveals nothing. Passwords never
-//! appear in logs or in `Debug` output.
+//! The users become ACL users, against which logins are checked. Passwords never appear
+//! in logs or in `Debug` output.
 
 use crate::acl::table::UserTable;
 use crate::acl::user::{self, DEFAULT, PasswordHash, WORD_MAX};
 use core::fmt;
-use core::hint::black_box;
-use sha2::{Digest as _, Sha256};
-use wire::auth::{self, Credential, is_same};
+use wire::auth::{self, Credential};
 
 #[derive(Clone, PartialEq, Eq)]
 struct User {
     name: Box<str>,
-    /// The password, or its SHA-256 hash.
-    secret: Box<[u8]>,
-    is_hashed: bool,
+    password: Box<str>,
 }
 
 /// All users. Without any, every client may use the service.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Users {
     all: Vec<User>,
-    /// If true, the default user needs no password even if there are other users.
-    allows_anonymous: bool,
 }
 
 impl fmt::Debug for Users {
@@ -58,27 +52,10 @@ impl Users {
     /// # Errors
     /// When the name or the password is longer than 1,024 bytes.
     pub fn add_password(&mut self, name: &str, password: &str) -> Result<(), String> {
-        self.add(User { name: name.into(), secret: password.as_bytes().into(), is_hashed: false })
-    }
-
-    /// Adds a password by its SHA-256 hash, as Redis stores it. Nodes cannot authenticate to each other with a hash.
-    ///
-    /// # Errors
-    /// When the name is longer than 1,024 bytes.
-    pub fn add_password_hash(&mut self, name: &str, hash: [u8; 32]) -> Result<(), String> {
-        self.add(User { name: name.into(), secret: hash.into(), is_hashed: true })
-    }
-
-    /// Lets clients use the service as the default user without a password, even if there are other users.
-    pub fn allow_anonymous(&mut self) {
-        self.allows_anonymous = true;
-    }
-
-    fn add(&mut self, user: User) -> Result<(), String> {
-        if user.name.len() > WORD_MAX || user.secret.len() > WORD_MAX {
+        if name.len() > WORD_MAX || password.len() > WORD_MAX {
             return Err(format!("a name or password is longer than {WORD_MAX} bytes"));
         }
-        self.all.push(user);
+        self.all.push(User { name: name.into(), password: password.into() });
         Ok(())
     }
 
@@ -88,41 +65,26 @@ impl Users {
         let mut default = user::User::unrestricted(DEFAULT);
         (default.is_enabled, default.accepts_any_password) = (self.is_open(), self.is_open());
         table.insert(default.into());
-        for entry in self.all.iter().filter(|entry| !self.is_open() || &*entry.name != DEFAULT) {
+        for entry in &self.all {
             let known = table.get(&*entry.name).map(|known| user::User::clone(known));
             let mut user = known.unwrap_or_else(|| user::User::unrestricted(&entry.name));
-            let hash = entry.secret[..].try_into().ok().filter(|_| entry.is_hashed);
-            user.add_password(hash.map_or_else(|| PasswordHash::of(&entry.secret), PasswordHash));
+            user.add_password(PasswordHash::of(entry.password.as_bytes()));
             user.is_enabled = true;
             table.insert(user.into());
         }
         table
     }
 
-    /// Returns `user:password` for the first password that is not stored as a hash. This node uses that line to log in to other nodes,
-    /// which have the same `--auth-file`.
-    pub fn first_line(&self) -> Option<Vec<u8>> {
-        self.all
-            .iter()
-            .find(|user| !user.is_hashed)
-            .map(|user| [user.name.as_bytes(), b":", &user.secret].concat())
+    /// Returns `user:password` for the first password. This node uses that line to log in to other nodes, which have the same
+    /// `--auth-file`.
+    pub(crate) fn first_line(&self) -> Option<Vec<u8>> {
+        self.all.first().map(|user| format!("{}:{}", user.name, user.password).into_bytes())
     }
 
     /// Returns whether every client may use the service without a password.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.all.is_empty() || self.allows_anonymous
-    }
-
-    /// Returns whether `secret` is a password of the user `name`. The time that it takes does not depend on the result.
-    #[must_use]
-    pub fn check(&self, name: &[u8], secret: &[u8]) -> bool {
-        let hash = Sha256::digest(secret);
-        self.all.iter().fold(false, |found, user| {
-            let given = if user.is_hashed { &hash[..] } else { secret };
-            let is_match = is_same(user.name.as_bytes(), name) & is_same(&user.secret, given);
-            black_box(found | is_match)
-        })
+        self.all.is_empty()
     }
 }
 
@@ -152,7 +114,6 @@ mod tests {
             ("", "sesame", false),
             ("bob", "sesame", false),
         ] {
-            assert_eq!(users.check(name.as_bytes(), secret.as_bytes()), expected, "{name} {secret}");
             let hash = PasswordHash::of(secret.as_bytes());
             assert_eq!(
                 users.table().authenticate(name.as_bytes(), hash).is_some(),

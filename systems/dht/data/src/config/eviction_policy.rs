@@ -33,8 +33,15 @@ pub enum EvictionPolicy {
 impl EvictionPolicy {
     /// All policies.
     pub const ALL: [Self; 9] = [
-        Self::NoEviction, Self::AllKeysLru, Self::VolatileLru, Self::AllKeysLfu, Self::VolatileLfu, Self::AllKeysRandom,
-        Self::VolatileRandom, Self::VolatileTtl, Self::AllKeysLrfu,
+        Self::NoEviction,
+        Self::AllKeysLru,
+        Self::VolatileLru,
+        Self::AllKeysLfu,
+        Self::VolatileLfu,
+        Self::AllKeysRandom,
+        Self::VolatileRandom,
+        Self::VolatileTtl,
+        Self::AllKeysLrfu,
     ];
 
     /// Returns the policy's name in `maxmemory-policy`.

@@ -42,4 +42,3 @@ pub enum Announce {
     /// The node, with the port that all cores share.
     Node,
 }
-

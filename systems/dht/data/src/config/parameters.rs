@@ -10,9 +10,9 @@ use crate::config::harmless_settings;
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::memory_amount::MemoryShare;
 use crate::config::message_window::MessageWindow;
+use crate::config::network::Network;
 use crate::config::output_limits::OutputLimits;
 use crate::config::settings::{LoginSettings, ScriptLimits, Settings};
-use crate::config::network::Network;
 use crate::config::{Durability, Limits};
 use crate::protocol::errors::{Error, Result};
 use core::time::Duration;
@@ -47,12 +47,18 @@ pub enum ConfigChange {
     PrimaryUser(String),
     PrimaryPassword(Vec<u8>),
     PrimaryTls(bool),
-    Encoding { index: u8, value: i64 },
+    Encoding {
+        index: u8,
+        value: i64,
+    },
     MessageDurationS(u32),
     MessagesMax(u32),
     /// Raises [`Durability::Batch`] to [`Durability::Write`].
     WriteBeforeReply,
-    Harmless { index: u8, value: String },
+    Harmless {
+        index: u8,
+        value: String,
+    },
     CompressesDumps(bool),
 }
 
@@ -128,7 +134,12 @@ const IMMUTABLE: &[&str] =
     &["aclfile", "cluster-enabled", "databases", "dir", "protected-mode", "unixsocket"];
 
 /// Returns all parameters with the values in effect, except the harmless ones. `unix_socket` is the socket's path, or empty.
-pub fn all(settings: &Settings, durability: Durability, network: &Network, unix_socket: &str) -> Vec<(&'static str, String)> {
+pub fn all(
+    settings: &Settings,
+    durability: Durability,
+    network: &Network,
+    unix_socket: &str,
+) -> Vec<(&'static str, String)> {
     let Settings { limits, encoding, .. } = settings;
     let tls = &network.tls;
     let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
@@ -188,7 +199,12 @@ pub fn new_password<'r>(words: &[&'r [u8]]) -> Option<&'r [u8]> {
 }
 
 /// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
-pub fn parse_changes(words: &[&[u8]], settings: &Settings, durability: Durability, network: &Network) -> Result<Vec<ConfigChange>> {
+pub fn parse_changes(
+    words: &[&[u8]],
+    settings: &Settings,
+    durability: Durability,
+    network: &Network,
+) -> Result<Vec<ConfigChange>> {
     let mut known = all(settings, durability, network, "");
     // The password parameters are missing from `all`, because CONFIG GET does not report them.
     known.extend(["requirepass", "masterauth"].map(|name| (name, String::new())));
@@ -379,10 +395,7 @@ mod tests {
             let text = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
             check(line, Err(&text));
         }
-        let both = vec![
-            ConfigChange::MemoryMax(1 << 20),
-            ConfigChange::Policy(EvictionPolicy::AllKeysLru),
-        ];
+        let both = vec![ConfigChange::MemoryMax(1 << 20), ConfigChange::Policy(EvictionPolicy::AllKeysLru)];
         check("maxmemory 1mb MAXMEMORY-policy AllKeys-LRU", Ok(both));
         let output = OutputLimits::default().changed("normal 1mb 0 0").expect("the limits are valid");
         check(

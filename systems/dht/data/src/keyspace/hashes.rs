@@ -88,7 +88,7 @@ impl Keyspace<'_> {
 
     /// Lets `edit` change a hash, which is empty if the key does not exist.
     #[inline]
-    pub fn edit_hash<R>(
+    pub(crate) fn edit_hash<R>(
         &mut self,
         key: Key<'_>,
         edit: impl FnOnce(&mut HashEditor<'_, '_>) -> R,

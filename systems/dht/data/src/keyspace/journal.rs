@@ -4,7 +4,6 @@
 //! reply therefore waits for the disk in only two cases: its command wrote data, or its command used a slot whose last write is not durable
 //! yet. `write` durability works in the same way, but a batch counts as durable once it is in the page cache, before it is *synced*.
 
-use core::fmt::NumBuffer;
 use crate::config::Durability;
 use crate::config::keyspace_events::{Class, KeyspaceEvents};
 use crate::keyspace::directory::TopicKind;
@@ -15,6 +14,7 @@ use crate::keyspace::invalidations::Invalidations;
 use crate::keyspace::saved_keys::SavedKeys;
 use crate::keyspace::waiters::ReadyKeys;
 use crate::values::ValueRef;
+use core::fmt::NumBuffer;
 use state::{Entry, Slot};
 
 /// A long batch is stored in buffers of about this size. One growing buffer would be copied, and each of its sizes would take megabytes

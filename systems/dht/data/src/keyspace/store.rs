@@ -1,7 +1,6 @@
 //! Everything that is kept about the keys of one core's slots. A store can move to another core, and a command on all keys borrows all
 //! stores.
 
-use crate::keyspace::moves::WHOLE_BYTES_MAX;
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::eviction_policy::EvictionPolicy;
@@ -11,6 +10,7 @@ use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
+use crate::keyspace::moves::WHOLE_BYTES_MAX;
 use crate::keyspace::ownership::Ownership;
 use crate::keyspace::pending_jobs::PendingJobs;
 use crate::keyspace::programs::Programs;

@@ -194,7 +194,7 @@ impl Stores {
 
     /// Returns the indexes of the stores that may have changed since [`end_review`](Self::end_review), and may thus need background work.
     #[inline]
-    pub fn touched_indexes(&self) -> impl Iterator<Item = usize> + use<> {
+    pub(crate) fn touched_indexes(&self) -> impl Iterator<Item = usize> + use<> {
         Marks(self.unreviewed.0 | self.unmeasured.0).indexes(self.len())
     }
 

@@ -105,9 +105,7 @@ impl StreamEditor<'_, '_> {
     /// Gives the configured window to a stream that this editor has just created.
     #[inline]
     pub(crate) fn configure_if_new(&mut self) {
-        if self.journal.is_new
-            && self.default_window != MessageWindow::STANDARD
-        {
+        if self.journal.is_new && self.default_window != MessageWindow::STANDARD {
             self.set_window(self.default_window);
         }
     }

@@ -3,10 +3,6 @@
 //! If a stored value is the text `SUCCESS`, `NONE` or `FAILURE …`, a client cannot distinguish the value from the status reply with the
 //! same text. RESP has no such ambiguity.
 
-// Re-exported for clients of the protocol.
-pub use wire::Outcome;
-pub use wire::frame::{HEADER, Reply, Request, read as read_text, text_max, write_request};
-
 /// The prefix of an authentication request. The prefix is followed by a line in the format of `--auth-file`. The reply is `SUCCESS` or a
 /// `FAILURE`.
 pub const AUTH: &[u8] = b"auth ";

@@ -9,13 +9,13 @@ pub mod file;
 mod listpack;
 mod stream;
 
-use core::fmt::NumBuffer;
 use crate::keyspace::export::LargeKey;
 use crate::keyspace::libraries::Libraries;
 use crate::rdb::format::{crc64, opcode, value_type};
 use crate::values::ValueRef;
 use crate::values::element::Element;
 use crate::values::hash::HashRef;
+use core::fmt::NumBuffer;
 use core::panic::AssertUnwindSafe;
 use core::pin::Pin;
 use encoder::{Encoder, StepOutput, run_step, write_at_once};
@@ -174,7 +174,9 @@ async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
 async fn write_element(element: Element<'_>, encoder: &mut Encoder<'_>) {
     match element {
         Element::Text(bytes) => encoder.string(bytes).await,
-        Element::Integer(number) => encoder.string(number.format_into(&mut NumBuffer::new()).as_bytes()).await,
+        Element::Integer(number) => {
+            encoder.string(number.format_into(&mut NumBuffer::new()).as_bytes()).await
+        }
     }
 }
 

@@ -10,8 +10,8 @@
 //! integer                   248 + width - 1     the signed integer
 //! ```
 
-use core::fmt::NumBuffer;
 use crate::values::{signed, varint};
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 
 const LONG: u8 = 240;

@@ -46,7 +46,7 @@ impl<'a> StoredField<'a> {
 
     /// Calls `visit` with the field under the name that the client sent.
     #[inline]
-    pub fn with_text<R>(self, visit: impl FnOnce(Field<'_>) -> R) -> R {
+    pub(crate) fn with_text<R>(self, visit: impl FnOnce(Field<'_>) -> R) -> R {
         self.name.with_bytes(|name| visit(Field { name, value: self.value, expiry: self.expiry }))
     }
 }

@@ -6,8 +6,8 @@
 
 mod big_natural;
 
-use core::fmt::NumBuffer;
 use big_natural::BigNatural;
+use core::fmt::NumBuffer;
 
 /// A finite number or an infinity.
 #[derive(Clone, Copy, Debug, Default)]

@@ -2,10 +2,11 @@
 
 use cli::network::connect::Stream;
 use dht::Limits;
-use dht::framed_text::{HEADER, Outcome, read_text, text_max};
 use std::io::{self, Read, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use wire::Outcome;
+use wire::frame::{self, HEADER, text_max};
 
 /// The maximum number of bytes per read.
 const READ_SIZE: usize = 64 * 1024;
@@ -49,7 +50,7 @@ impl Connection {
     pub(super) fn send(&mut self, request: &[u8]) -> io::Result<Vec<u8>> {
         self.stream.write_all(request)?;
         loop {
-            match read_text(&self.received, self.text_max) {
+            match frame::read(&self.received, self.text_max) {
                 Outcome::Done { value, used } => {
                     let text = value.to_vec();
                     self.received.drain(..used);

@@ -6,12 +6,13 @@ use super::connection::{Connection, connect};
 use cli::network::connect::Stream;
 use cli::security::auth::Credentials;
 use dht::TlsAddress;
-use dht::framed_text::{Request, write_auth, write_request};
+use dht::framed_text::write_auth;
 use dht::nodes::Nodes;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
+use wire::frame::{Request, write_request};
 
 /// The default timeout for connecting and for each reply.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,10 +6,10 @@ use super::{LEADER_TIMEOUT, failed, retry};
 use crate::exchange::connection::{Access, Connection, error_text, json};
 use crate::exchange::refusal::{Detail, Refusal};
 use crate::shard_map::{Shard, ShardMap};
-use dht::export::Reply;
 use reactor::{ExitError, fatal};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use wire::resp::Reply;
 
 /// The time allowed for connecting to a node, and for each of its replies. A node that hangs delays `dht cluster status` by this much.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -79,9 +79,9 @@ impl<'a> Nodes<'a> {
                 _ if refusal.is_temporary() => {
                     ExitError::unreadable(error.split_once(' ').unwrap_or_default().1)
                 }
-                Refusal::General(Detail::UnknownCommand) => {
-                    failed("the server has no shards: it is not a replicated node of dht 0.1.6 or later".to_owned())
-                }
+                Refusal::General(Detail::UnknownCommand) => failed(
+                    "the server has no shards: it is not a replicated node of dht 0.1.6 or later".to_owned(),
+                ),
                 _ => failed(error.trim_start_matches("ERR ").to_owned()),
             };
             NodeError { exit, refusal: Some(refusal) }

@@ -5,7 +5,7 @@ use crate::exchange::refusal::Refusal;
 use crate::shard_map::ShardMap;
 use cli::network::connect::Stream;
 use cli::security::tls_options::DialOptions;
-use dht::export::{Outcome, Replies, Reply, replies, write_request};
+use dht::export::replies;
 use machine::WallTime;
 use reactor::ExitError;
 use std::io::{self, BufWriter, Read, Write};
@@ -15,6 +15,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tls::Credentials;
+use wire::Outcome;
+use wire::resp::{Replies, Reply, write_request};
 
 /// The longest time allowed for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

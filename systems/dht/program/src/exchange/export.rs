@@ -19,17 +19,18 @@ use crate::data_directory;
 use crate::volume::advise_reader;
 use clap::Args;
 use cli::security::tls_options::DialOptions;
-use dht::export::{Restored, write_request};
+use dht::export::Restored;
 use output::{LeftOut, Output, unwritable};
 use reactor::ExitError;
 use snapshot::Snapshot;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use wire::resp::write_request;
 
 /// The options of `dht export`.
 #[derive(Args, Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// The data directory of a stopped server, or the address of a running server (HOST, HOST:PORT, `rediss://HOST:PORT`
     /// or a socket path). The server may also be Redis or Valkey. For a stopped cluster, pass one directory of each shard
     #[arg(value_name = "DIR|HOST", required = true)]
@@ -57,7 +58,7 @@ pub struct Options {
 ///
 /// # Errors
 /// Status 5 if the source cannot be read, the output cannot be written, or keys were left out.
-pub fn run(options: &Options) -> Result<(), ExitError> {
+pub(crate) fn run(options: &Options) -> Result<(), ExitError> {
     let origin = match &options.from[..] {
         [address] if is_address(address) => {
             let access = Access::new(&[address], options.auth_file.as_deref(), &options.dial)?;

@@ -31,7 +31,7 @@ use target::Target;
 
 /// The options of `dht import`.
 #[derive(Args, Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// The output of `dht export`, or a snapshot (dump.rdb), append-only file or appendonlydir of Redis or Valkey; - for
     /// standard input
     #[arg(value_name = "FILE")]
@@ -61,7 +61,7 @@ pub struct Options {
 /// # Errors
 /// Status 5 if the input is unreadable, truncated or damaged. In that case, no key has been changed. The status is also 5 if
 /// the connection to the server is lost, or if anything was left out or refused.
-pub fn run(options: &Options) -> Result<(), ExitError> {
+pub(crate) fn run(options: &Options) -> Result<(), ExitError> {
     let access = Access::new(&[&options.to], options.auth_file.as_deref(), &options.dial)?;
     let connect = || Connection::open(&options.to, &access);
     if !options.check {

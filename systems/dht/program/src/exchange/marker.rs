@@ -4,7 +4,7 @@
 //! import that finds this marker also requires the end marker. Both are `ECHO` commands, which any server accepts and which
 //! change nothing, so the file remains valid input for `redis-cli --pipe`.
 
-use dht::export::write_request;
+use wire::resp::write_request;
 
 const BEGIN: &str = "dht export: begin";
 

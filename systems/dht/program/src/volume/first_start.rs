@@ -11,7 +11,7 @@ use super::verdict::Reason;
 use crate::exchange::import::conversion::convert;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
-use dht::{ExitCause, Config, Replication};
+use dht::{Config, ExitCause, Replication};
 use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};

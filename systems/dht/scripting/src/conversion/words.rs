@@ -1,8 +1,8 @@
 //! Converts the arguments of `redis.call` into the words of a command.
 
-use core::fmt::NumBuffer;
 use crate::errors::raise;
 use crate::stack::{Item, Stack};
+use core::fmt::NumBuffer;
 use mlua::Result;
 use smallvec::SmallVec;
 use std::ops::Range;

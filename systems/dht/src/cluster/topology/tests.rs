@@ -1,6 +1,6 @@
-use dht_data::config::network::Network;
 use super::super::Cluster;
 use super::*;
+use dht_data::config::network::Network;
 use dht_data::config::nodes::Node;
 use machine::{CoreId, NodeId};
 use state::Slot;
@@ -10,7 +10,10 @@ const SHARD: ShardInfo = ShardInfo { node: NodeId(0), core: CoreId(1), cores: 3 
 fn config(announce: Announce) -> Config {
     let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
     let core_ports = (0..SHARD.cores).map(|core| at(7000 + core)).collect();
-    Config { network: Network { resp: Some(at(6379)), core_ports, announce, ..Network::default() }, ..Config::default() }
+    Config {
+        network: Network { resp: Some(at(6379)), core_ports, announce, ..Network::default() },
+        ..Config::default()
+    }
 }
 
 fn reply(config: &Config, is_at_core_port: bool, query: ClusterQuery<'_>) -> String {
@@ -90,8 +93,8 @@ fn replies_use_the_address_that_the_client_connected_to() {
         let ip = |text: &str| -> IpAddr { text.parse().expect("an address") };
         let resp = Some(SocketAddr::new(ip(listen), 6379));
         let mut config = config(Announce::Node);
-config.network.resp = resp;
-config.network.announce_ip = announced.map(ip);
+        config.network.resp = resp;
+        config.network.announce_ip = announced.map(ip);
         let reply_to = |query| reply_at(host.map(ip), &config, false, query);
         assert!(reply_to(ClusterQuery::Nodes).contains(&format!(" {expected}:6379@16379 myself")));
         let bulk = format!("${}\r\n{expected}\r\n", expected.len());

@@ -1,12 +1,12 @@
 //! Changes of the data that no client of this node has requested: expiry, eviction, and the batches of a Redis primary.
 
 use super::Engine;
+use crate::config::Config;
 use crate::execution::checks::end_overdue_checks;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Purpose;
 use crate::message::DhtContext;
 use crate::replicaof::Node;
-use crate::config::Config;
 use dht_data::config::Durability;
 use machine::{CoreId, Now, WallTime};
 
@@ -93,12 +93,7 @@ impl Engine {
     }
 
     /// Lets the receiver of REPLICAOF work at the end of a turn. `is_running` is false during a shutdown.
-    pub(crate) fn run_receiver(
-        &mut self,
-        config: &Config,
-        is_running: bool,
-        cx: &mut impl DhtContext,
-    ) {
+    pub(crate) fn run_receiver(&mut self, config: &Config, is_running: bool, cx: &mut impl DhtContext) {
         if self.following.receiver.is_none() {
             return;
         }

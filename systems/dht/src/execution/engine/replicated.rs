@@ -6,6 +6,7 @@
 //! no new records, while such a read is running.
 
 use super::Engine;
+use crate::config::replication::Replication;
 use crate::execution::checks::begin_check;
 use crate::execution::directives::{UNDELEGATED_BYTES_MAX, relay};
 use crate::execution::outbox::{DirectiveMessage, Shipment};
@@ -15,7 +16,6 @@ use crate::execution::transaction::SnapshotStart;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::config::replication::Replication;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
 use crate::timer::Timer;

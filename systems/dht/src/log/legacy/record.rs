@@ -13,7 +13,7 @@ pub(super) const SLOT_BYTES: usize = 16_384 / 8;
 
 /// A change to one key, or to all keys of some slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyChange<'a> {
+pub(super) enum KeyChange<'a> {
     /// The key has this value and this expiry.
     Put { key: &'a [u8], value: &'a [u8], expiry: Option<WallTime> },
     /// An existing key has a new value and keeps its expiry.
@@ -32,7 +32,7 @@ pub enum KeyChange<'a> {
 
 /// A bitmap of slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Slots<'a>(pub(super) &'a [u8]);
+pub(super) struct Slots<'a>(pub(super) &'a [u8]);
 
 impl Slots<'_> {
     pub(crate) fn iter(self) -> impl Iterator<Item = Slot> {
@@ -45,18 +45,18 @@ impl Slots<'_> {
 
 /// Identifies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TransactionId {
+pub(super) struct TransactionId {
     /// A random number that the coordinating core chose at startup.
-    pub incarnation: u64,
+    pub(crate) incarnation: u64,
     /// The coordinating core.
-    pub core: u16,
+    pub(super) core: u16,
     /// The command's sequence number on that core.
-    pub command: u64,
+    pub(super) command: u64,
 }
 
 /// An entry of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogEntry<'a> {
+pub(super) enum LogEntry<'a> {
     /// A key has changed.
     Change(KeyChange<'a>),
     /// A core's part of a transaction.
@@ -110,7 +110,7 @@ pub(crate) const SNAPSHOT_HEAD: usize = 1 + 8;
 /// Reads the entries of a record in format 1 or 2. Iteration stops at a malformed entry, after which
 /// [`is_whole`](Self::is_whole) returns `false`.
 #[derive(Debug)]
-pub struct LogReader<'a> {
+pub(super) struct LogReader<'a> {
     rest: &'a [u8],
     database: u8,
     is_whole: bool,
@@ -119,19 +119,19 @@ pub struct LogReader<'a> {
 impl<'a> LogReader<'a> {
     /// Creates a reader for a record, a part of a snapshot, or the entries of a transaction's part.
     #[must_use]
-    pub fn new(record: &'a [u8]) -> Self {
+    pub(super) fn new(record: &'a [u8]) -> Self {
         Self { rest: record, database: 0, is_whole: true }
     }
 
     /// Whether all entries so far were well-formed.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub(super) fn is_whole(&self) -> bool {
         self.is_whole
     }
 
     /// The database of the change that was read last, or `None` if that change applies to all databases.
     #[must_use]
-    pub fn database(&self) -> Option<u8> {
+    pub(super) fn database(&self) -> Option<u8> {
         (self.database != ALL_DATABASES).then_some(self.database)
     }
 

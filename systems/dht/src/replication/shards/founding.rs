@@ -9,9 +9,9 @@
 use super::mesh::ShardLink;
 use super::protocol::{Application, Identity};
 use super::{Maps, Mesh, Role, States};
+use crate::config::replication::Replication;
 use crate::log::replicated::Placement;
 use crate::membership::member_list::FOUNDER;
-use crate::config::replication::Replication;
 use crate::replication::{Exit, Links, Raft, Reporter, Seeds};
 use crate::shard_map::{Shard, ShardMember, Usage};
 use machine::Address;

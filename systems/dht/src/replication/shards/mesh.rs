@@ -5,8 +5,8 @@
 
 use super::protocol::{self, Application, Greeting, Hello, Identity, MapVersion, NodeMessage};
 use super::{Events, Maps, ShardEvent};
-use crate::message::DhtContext;
 use crate::config::replication::Replication;
+use crate::message::DhtContext;
 use crate::replication::links::{process_id, source_host};
 use crate::shard_map::ShardMap;
 use dht_data::protocol::archive;

@@ -34,8 +34,7 @@ enum Count {
 #[derive(Debug)]
 struct Cache {
     name: String,
-    /// The memory limit, or `None` if the shard or one of its sources runs a version that does not report memory.
-    memory_max: Option<u64>,
+    memory_max: u64,
     /// The memory that the shard would use after the operation.
     bytes: u64,
 }
@@ -67,13 +66,11 @@ impl Draft {
             let source = leaders.identity(order.source, map)?;
             let target = leaders.identity(order.target, map)?;
             warnings.extend(check_move(&source, &target)?);
-            if target.may_evict() {
-                let new = Cache { memory_max: target.memory_max(), name: target.name, bytes: 0 };
-                caches
-                    .entry(order.target)
-                    .or_insert(new)
-                    .memory_max
-                    .take_if(|_| source.memory_max().is_none());
+            // A leader that does not report its limit cannot answer `CountBytes` either.
+            source.memory_max()?;
+            let memory_max = target.memory_max()?;
+            if memory_max > 0 && target.evicts_when_full() {
+                caches.entry(order.target).or_insert(Cache { memory_max, name: target.name, bytes: 0 });
             }
         }
         let mut missing = BTreeMap::new();
@@ -91,7 +88,7 @@ impl Draft {
         for (index, order) in moves.iter().enumerate() {
             ask(order.source, Count::Keys(index), order.slots.clone());
         }
-        for (&target, _) in caches.iter().filter(|(_, cache)| cache.memory_max.is_some()) {
+        for &target in caches.keys() {
             ask(target, Count::Bytes(target), SlotRanges::all());
             for order in moves.iter().filter(|order| order.target == target) {
                 ask(order.source, Count::Bytes(target), order.slots.clone());
@@ -123,12 +120,9 @@ impl Draft {
 
     pub(super) fn finish(self) -> Plan {
         let warn = |Cache { name, memory_max, bytes }| {
-            match memory_max {
-            Some(limit) => (bytes > limit).then(|| {
-                format!("shard {name} will evict keys, because it needs about {bytes} bytes and its maxmemory is {limit}")
-            }),
-            None => Some(format!("shard {name} may evict keys, and not all leaders run a version that reports its memory")),
-        }
+            (bytes > memory_max).then(|| {
+                format!("shard {name} will evict keys, because it needs about {bytes} bytes and its maxmemory is {memory_max}")
+            })
         };
         Plan { evictions: self.caches.into_values().filter_map(warn).collect(), ..self.plan }
     }

@@ -64,7 +64,7 @@ pub(super) enum LeaderMessage {
         number: u64,
         count: u64,
     },
-    /// Asks for the memory that these slots use. It is sent only to a leader that [reports a memory limit](Identity::memory_max).
+    /// Asks for the memory that these slots use.
     CountBytes {
         number: u64,
         slots: SlotRanges,
@@ -115,14 +115,19 @@ impl Identity {
         self.options.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
-    /// Returns the node's `maxmemory`, where 0 means no limit. Returns `None` if the node runs a version that does not report it.
-    pub(super) fn memory_max(&self) -> Option<u64> {
-        self.option("maxmemory")?.parse().ok()
+    /// Returns the node's `maxmemory`, where 0 means no limit. Returns an error reply if the node's release is too old to report it.
+    pub(super) fn memory_max(&self) -> Result<u64, String> {
+        self.option("maxmemory").and_then(|bytes| bytes.parse().ok()).ok_or_else(|| {
+            format!(
+                "ERR the leader of shard {} runs a release before 0.1.6: upgrade that shard first",
+                self.name
+            )
+        })
     }
 
-    /// Whether the node evicts keys when it receives too much data.
-    pub(super) fn may_evict(&self) -> bool {
-        self.memory_max() != Some(0) && self.option("maxmemory-policy") != Some("noeviction")
+    /// Whether the node evicts keys at its memory limit.
+    pub(super) fn evicts_when_full(&self) -> bool {
+        self.option("maxmemory-policy") != Some("noeviction")
     }
 }
 

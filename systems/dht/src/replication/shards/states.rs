@@ -4,9 +4,9 @@
 use super::mesh::Contacts;
 use super::protocol::{Identity, Relay};
 use super::{Awareness, Maps, Mesh, Role};
+use crate::config::replication::Replication;
 use crate::membership::view::{MemberView, Standing, View};
 use crate::message::DhtContext;
-use crate::config::replication::Replication;
 use crate::replication::protocol::RELAY;
 use crate::replication::{Links, Raft};
 use crate::shard_map::topology::{ShardState, ShardStates, Topology};

@@ -2,14 +2,14 @@
 
 use super::rewrites::{Rewrites, Urgency};
 use super::writer::{Outcome, Writer, incompleteness};
+use crate::config::Config;
+use crate::config::dumps::{DumpPlan, DumpSettings};
 use crate::execution::engine::Engine;
 use crate::execution::outbox::{DumpEvent, DumpRequest, Shipment};
 use crate::message::DhtContext;
-use crate::config::dumps::{DumpPlan, DumpSettings};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::commands::server_command::SnapshotRequest;
-use crate::config::Config;
 use dht_data::keyspace::export::ExportId;
 use dht_data::protocol::errors::{Result, StorageError};
 use dht_data::protocol::reply::ReplyTo;

@@ -6,12 +6,12 @@
 //! The log takes precedence over the dump at the next start. A dump is therefore committed only when the log is durable up to the dump's
 //! state, because a crash could otherwise lose writes that SAVE has confirmed.
 
+use crate::config::dumps::{DumpDirectory, DumpFile, DumpPlan};
 use crate::execution::engine::Engine;
 use crate::execution::outbox::ExportPart;
 use crate::execution::transaction::Transaction;
 use crate::log::sequencer::Awaited;
 use crate::message::{DhtContext, ExportRequest, Message};
-use crate::config::dumps::{DumpDirectory, DumpFile, DumpPlan};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::keyspace::export::{Chunk, ExportId, Pressure};

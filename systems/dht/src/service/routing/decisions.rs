@@ -68,9 +68,7 @@ impl Gateway<'_> {
             .filter(|_| !session.must_authenticate())
             .and_then(|command| table::resolve(command, words).ok());
         let (need, change) = match resolved {
-            Some(command) if settings::configures_shard(command, words) => {
-                (Need::Lease, Change::None)
-            }
+            Some(command) if settings::configures_shard(command, words) => (Need::Lease, Change::None),
             Some(command) => classify(command, words, self.placement().preferences(session)),
             None => (Need::Nothing, Change::None),
         };

@@ -12,7 +12,6 @@
 //! A [pipe to a shard](crate::clients::relay) begins in the same way, but `member` is the opening node's *disk ID*, the random number that
 //! identifies its data directory. That node may not know the shard's current term, so the token of such a pipe does not depend on the term.
 
-use data_encoding::HEXLOWER;
 use crate::clients::relay::Settings;
 use crate::clients::session::Session;
 use crate::cluster::routes::Routes;
@@ -20,6 +19,7 @@ use crate::execution::engine::Engine;
 use crate::execution::role::Role;
 use crate::membership::view::View;
 use crate::service::node::Node;
+use data_encoding::HEXLOWER;
 use dht_data::commands::needs::PIPE_COMMAND;
 use dht_data::sharding::ShardId;
 use wire::cluster_auth::{CHALLENGE, End, Key, PROOF};

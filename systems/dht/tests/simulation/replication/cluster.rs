@@ -268,7 +268,7 @@ impl<'a> Cluster<'a> {
             durability: Durability::Sync,
             has_data: true,
             hooks: Hooks { warn: log, ..Hooks::default() },
-..crate::config(Limits { snapshot_after: self.snapshot_after, ..self.limits })
+            ..crate::config(Limits { snapshot_after: self.snapshot_after, ..self.limits })
         };
         let mut config = crate::restless(self.sim.seed(), base);
         if !self.is_restless {

@@ -1,10 +1,10 @@
 //! Disks that are slow, hang, are wiped or are restored from old copies, and addresses that are swapped. All nodes have the same `--join`.
 
-use core::assert_matches;
 use super::clients::{Clients, Mix};
 use super::cluster::{Cluster, Coverage, HOSTS, MS, for_clusters};
 use super::{delays, finish};
 use crate::resp::{Bytes, Reply};
+use core::assert_matches;
 use machine::NodeId;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Tests the lists whose keys match a `--job-queues` pattern. Each of their elements must be delivered at least once, even if the leader
 //! changes.
 
-use core::assert_matches;
 use super::cluster::{Cluster, MS, for_clusters};
 use super::delays;
 use crate::resp::{Bytes, Connection, Reply, Request};
+use core::assert_matches;
 use sim::Faults;
 
 /// The keys belong to different cores, so the pop often has to borrow a list from another core.

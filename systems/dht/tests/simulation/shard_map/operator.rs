@@ -1,7 +1,7 @@
 //! A simulated operator who runs three hosts for each of the shards `a`, `b` and `c`.
 
-use core::assert_matches;
 use crate::resp::{Connection, Reply, Request};
+use core::assert_matches;
 use dht::{Config, Dht, Durability, Hooks, Limits, Network, Replication, View};
 use machine::{Address, CoreId, NodeId};
 use serde_json::Value;
@@ -27,20 +27,17 @@ pub(super) struct Operator<'a> {
 
 pub(super) fn for_operators(seeds: u64, test: impl Fn(&mut Operator<'_>)) {
     let faults = Faults { delay: (MS / 100, 2 * MS), cut: 20, ..Faults::none() };
-    sim::seeds(seeds).nodes(9).stopped().faults(faults).run::<Dht>(
-        Config::default(),
-        |sim| {
-            sim.allow_failures();
-            let mut operator = Operator { sim, seeds: BTreeMap::new(), expected_failures: 0 };
-            test(&mut operator);
-            assert_eq!(
-                operator.sim.failures().len(),
-                operator.expected_failures,
-                "{:?}",
-                operator.sim.failures()
-            );
-        },
-    );
+    sim::seeds(seeds).nodes(9).stopped().faults(faults).run::<Dht>(Config::default(), |sim| {
+        sim.allow_failures();
+        let mut operator = Operator { sim, seeds: BTreeMap::new(), expected_failures: 0 };
+        test(&mut operator);
+        assert_eq!(
+            operator.sim.failures().len(),
+            operator.expected_failures,
+            "{:?}",
+            operator.sim.failures()
+        );
+    });
 }
 
 fn shard_of(host: NodeId) -> &'static str {
@@ -103,7 +100,10 @@ impl Operator<'_> {
             durability: Durability::Sync,
             has_data: true,
             hooks: Hooks { warn: replication.inform, ..Hooks::default() },
-..crate::config(Limits { snapshot_after: [0, 5000][usize::from(secret[1] % 2)], ..Limits::default() })
+            ..crate::config(Limits {
+                snapshot_after: [0, 5000][usize::from(secret[1] % 2)],
+                ..Limits::default()
+            })
         };
         let mut config = crate::restless(self.sim.seed(), base);
         config.replication = Some(replication);

@@ -1,8 +1,8 @@
 //! Writes distances and positions with exactly the digits that Redis would print.
 
-use core::fmt::NumBuffer;
 use crate::protocol::reply::Reply;
 use crate::values::geohash::Position;
+use core::fmt::NumBuffer;
 use machine::Piece;
 use smallvec::SmallVec;
 use wire::resp::Version;

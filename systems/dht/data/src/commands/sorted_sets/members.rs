@@ -1,6 +1,5 @@
 //! The commands on single members of a sorted set, and those that sample or scan its members.
 
-use core::fmt::NumBuffer;
 use super::interval::Order;
 use crate::commands::args::Args;
 use crate::commands::lists::write_element;
@@ -10,6 +9,7 @@ use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::sorted_set::{SortedSetRef, StoredElement};
+use core::fmt::NumBuffer;
 use machine::{Piece, Rng};
 use wire::resp::{Version, Writer};
 

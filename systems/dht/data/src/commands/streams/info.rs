@@ -1,6 +1,5 @@
 //! XINFO and XPENDING.
 
-use core::fmt::NumBuffer;
 use super::lag::Extent;
 use super::parse;
 use super::replies::{no_group, no_key_or_group, subcommand_syntax, write_array, write_entry, write_id};
@@ -9,6 +8,7 @@ use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::stream::{Group, Id, NOBODY, Pending, Position, Producers, Stream};
+use core::fmt::NumBuffer;
 use wire::resp::Writer;
 
 /// Without COUNT, XINFO STREAM FULL returns at most this many items in each list of entries or of pending entries.

@@ -1,9 +1,9 @@
 //! The replies and errors that several stream commands share.
 
-use core::fmt::NumBuffer;
 use crate::commands::args::Args;
 use crate::protocol::errors::{Error, shown, shown_up_to};
 use crate::values::stream::{Entry, Id};
+use core::fmt::NumBuffer;
 use wire::resp::Writer;
 
 /// Writes an ID as `ms-seq`.

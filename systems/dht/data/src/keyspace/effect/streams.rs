@@ -3,11 +3,11 @@
 //! The fields of an effect are stored in the order of their declaration. An ID is two varints. An optional number is stored as its value
 //! plus one, or as 0 if it is `None`. A list is the number of its items, followed by the items.
 
-use core::fmt::NumBuffer;
 use super::encoding::Reader;
 use crate::config::message_window::MessageWindow;
 use crate::values::stream::{Activity, Counters, Delivery, Entry, Id, Message, Position, Stream, Totals};
 use crate::values::varint;
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 use std::sync::Arc;
 

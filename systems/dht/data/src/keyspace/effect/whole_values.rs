@@ -7,7 +7,7 @@ use crate::values::list::End;
 use machine::WallTime;
 
 /// Appends all effects of a value.
-pub fn write_value(value: ValueRef<'_>, expiry: Option<WallTime>, into: &mut Vec<u8>) {
+pub(crate) fn write_value(value: ValueRef<'_>, expiry: Option<WallTime>, into: &mut Vec<u8>) {
     write_value_in_parts(value, expiry, usize::MAX, into, |_| {});
 }
 

@@ -1,6 +1,5 @@
 //! Tests streams and their effects by comparing them with a simple model that is built from maps.
 
-use core::fmt::NumBuffer;
 use super::*;
 use crate::config::Durability;
 use crate::keyspace::apply::apply;
@@ -9,6 +8,7 @@ use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
 use crate::keyspace::stores::Stores;
 use crate::values::stream::{Entry, Producers, Threshold};
+use core::fmt::NumBuffer;
 use machine::{Rng, Seed, WallTime};
 use state::Slot;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! The elements of the RDB format, such as lengths and strings, and the errors of reading them.
 
-use core::fmt::NumBuffer;
 use crate::rdb::lzf;
 use crate::values::stream::Id;
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 
 /// The reason why input cannot be read.

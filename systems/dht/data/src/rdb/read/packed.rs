@@ -1,9 +1,9 @@
 //! Decodes the blocks in which Redis packs small elements: listpacks (since Redis 7), ziplists (before Redis 7), intsets, and zipmaps (for
 //! hashes, up to Redis 2.4). An RDB file stores each block as one string.
 
-use core::fmt::NumBuffer;
 use super::input::{Result, invalid};
 use super::value::Strings;
+use core::fmt::NumBuffer;
 
 /// The last byte of a listpack, a ziplist or a zipmap.
 const END: u8 = 0xff;

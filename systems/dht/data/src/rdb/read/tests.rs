@@ -1,7 +1,7 @@
-use core::assert_matches;
 use super::file::{RdbReader, RdbRecord};
 use super::input::ReadError;
 use super::value::{Decoded, Strings};
+use core::assert_matches;
 
 fn join(strings: &Strings) -> String {
     strings.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")

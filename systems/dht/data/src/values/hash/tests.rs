@@ -1,7 +1,7 @@
 //! Compares all forms of a hash with a model, and checks their sizes.
 
-use core::assert_matches;
 use super::*;
+use core::assert_matches;
 use machine::Seed;
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 //! A word begins with a varint. If the varint's lowest bit is 0, its other bits are the number of bytes that follow. If the lowest bit is
 //! 1, the other bits are a zigzag-encoded integer, and the word is that integer in decimal.
 
-use core::fmt::NumBuffer;
 use crate::values::varint;
+use core::fmt::NumBuffer;
 
 /// A field name or a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

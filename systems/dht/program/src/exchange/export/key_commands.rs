@@ -1,6 +1,6 @@
 //! Builds the commands that recreate a collection, as its pages are read.
 
-use dht::export::write_request;
+use wire::resp::write_request;
 
 /// A collection is read in parts, which are called pages. A page has about `PAGE_BYTES` bytes and at most `PAGE_MAX` elements. The same
 /// limits apply to each command that is written.

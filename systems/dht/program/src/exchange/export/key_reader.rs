@@ -9,9 +9,10 @@ use super::key_commands::{KeyCommands, write_with};
 use super::source::{GONE, Replied, Source, array, integer, scan_page, string, strings};
 use super::stream_reader::{StreamPage, StreamReader};
 use crate::exchange::refusal::{Detail, Refusal};
-use dht::export::{Reply, write_request, write_set};
+use dht::export::write_set;
 use machine::WallTime;
 use reactor::ExitError;
+use wire::resp::{Reply, write_request};
 
 /// The values of a hash are requested by field name. Names are added to a request until their total size reaches this many bytes.
 const NAMES_BYTES_MAX: usize = 16 * 1024;

@@ -2,10 +2,10 @@
 //! file.
 
 use crate::exchange::marker::Marker;
-use dht::export::write_request;
 use dht::rdb::crc64;
 use reactor::ExitError;
 use std::io::{self, Write};
+use wire::resp::write_request;
 
 pub(super) struct Output<W> {
     writer: W,

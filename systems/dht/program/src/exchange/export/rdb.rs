@@ -2,10 +2,10 @@
 
 use super::download_error::DownloadError;
 use crate::exchange::connection::Connection;
-use dht::export::write_request;
 use dht::rdb::crc64;
 use reactor::ExitError;
 use std::io::Write;
+use wire::resp::write_request;
 
 /// The server sends one line before the file. Reading stops if that line has not ended after this many bytes.
 const LINE_MAX: usize = 4096;

@@ -6,10 +6,10 @@ use super::output::{LeftOut, Output};
 use super::source::{Replied, Source, array, describe, scan_page};
 use crate::exchange::connection::{Access, Connection, error_text};
 use crate::exchange::refusal::{Detail, Refusal};
-use dht::export::Reply;
 use reactor::ExitError;
 use std::collections::VecDeque;
 use std::io::Write;
+use wire::resp::Reply;
 
 /// The number of keys to request with each SCAN.
 const KEYS: &[u8] = b"512";

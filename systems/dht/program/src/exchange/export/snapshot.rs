@@ -8,13 +8,13 @@ use super::output::{LeftOut, Output};
 use super::{leader, rdb, shards, source};
 use crate::exchange::connection::{Access, Connection};
 use crate::exchange::window::Window;
-use dht::export::Reply;
 use dht::import::{Loaded, Loader, Piece, RdbReader, RdbRecord, ReadError};
 use machine::WallTime;
 use reactor::ExitError;
 use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;
+use wire::resp::Reply;
 
 pub(super) struct Snapshot {
     file: File,

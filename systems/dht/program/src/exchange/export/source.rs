@@ -2,8 +2,8 @@
 
 use crate::exchange::connection::{Connection, error_text};
 use crate::exchange::refusal::{Detail, Refusal};
-use dht::export::{Reply, write_request};
 use reactor::ExitError;
+use wire::resp::{Reply, write_request};
 
 /// Special expiry values: `NEVER` for a key or field without an expiry, and `GONE` for one that does not exist.
 const NEVER: i64 = -1;

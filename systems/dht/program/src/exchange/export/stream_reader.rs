@@ -6,8 +6,9 @@
 use super::source::{Replied, describe, integer, strings, time};
 use crate::exchange::connection::Connection;
 use dht::MessageWindow;
-use dht::export::{Reply, StreamRequests, write_request};
+use dht::export::StreamRequests;
 use reactor::ExitError;
+use wire::resp::{Reply, write_request};
 
 /// The ID of an entry, which consists of a time in milliseconds and a sequence number.
 type Id = (u64, u64);

@@ -2,9 +2,10 @@
 //!
 //! Each line is a list of names and values, such as `file appendonly.aof.1.base.rdb seq 1 type b`.
 
-use dht::export::{Outcome, requests};
+use dht::export::requests;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
+use wire::Outcome;
 
 /// Returns the names of the files to load, in order: the base file, and then the incremental files.
 pub(super) fn parse(text: &[u8]) -> Result<Vec<OsString>, String> {

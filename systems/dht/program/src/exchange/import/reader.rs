@@ -269,7 +269,7 @@ mod tests {
         let lines =
             "SET k v;DEL h;HSET h f v;HPEXPIREAT h 9 FIELDS 1 f;SELECT 5;DEL l;RPUSH l a;PEXPIREAT l 9";
         for line in lines.split(';') {
-            dht::export::write_request(&mut keys, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            wire::resp::write_request(&mut keys, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
         let end = Marker::End { left_out: 0, checksum: crc64(0, &keys) };
         [Marker::Begin.to_command(), keys, end.to_command()].concat()

@@ -9,9 +9,9 @@
 use super::report::{Report, shorten};
 use crate::exchange::connection::{Connection, config_number, error_text};
 use crate::exchange::refusal::Refusal;
-use dht::export::{Reply, write_request};
 use dht::import::{Loaded, LoadedKey, LoadedLibrary};
 use reactor::ExitError;
+use wire::resp::{Reply, write_request};
 
 /// When this many replies are outstanding, the import reads them before it sends more keys.
 const PIPELINE_MAX: usize = 1024;

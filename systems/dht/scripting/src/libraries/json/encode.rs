@@ -2,13 +2,13 @@
 //!
 //! The encoder is recursive. Its helper functions are not inlined, so that each level of nesting needs only a small stack frame.
 
-use core::fmt::NumBuffer;
 use super::numbers;
 use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};
 use crate::call::error;
 use crate::libraries::limits::{NESTING_MAX, Output, charge_values};
 use crate::libraries::tables::{Keys, as_integer, has_metafield, keys};
 use crate::stack::{Built, Item, Stack, TableItem};
+use core::fmt::NumBuffer;
 use mlua::{Error, Lua, Result};
 
 /// Encodes the argument of the native function.

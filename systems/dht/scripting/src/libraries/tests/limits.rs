@@ -1,8 +1,8 @@
 //! Tests of the limits that Redis does not have.
 
-use core::assert_matches;
 use super::{check, evaluate, new_state};
 use crate::{Failure, Host, Interpreter, Interrupt, Program};
+use core::assert_matches;
 use wire::resp::Version;
 
 /// A host that interrupts a script at the first call of `tick`.

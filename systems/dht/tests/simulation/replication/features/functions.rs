@@ -1,12 +1,12 @@
 //! Loads, replaces, deletes and calls function libraries. Each library has one function, which returns the library's version.
 
-use core::assert_matches;
 use super::caller::Caller;
 use super::register::{Access, Register, Version};
 use super::{Feature, is_refused};
 use crate::model::{Data, scripts};
 use crate::replication::cluster::{Cluster, MS, for_clusters};
 use crate::resp::{Bytes, Command, Connection, Reply, Request};
+use core::assert_matches;
 use dht::Standing;
 use sim::Faults;
 
