@@ -8,6 +8,7 @@
 //!
 //! `"tls"` is a node's RESP port for TLS clients, and `"hostname"` is the name in its certificate.
 
+use cli::options::config_text;
 use dht::TlsAddress;
 use dht::nodes::{NODES_MAX, Node, Rule};
 use reactor::ExitError;
@@ -45,7 +46,8 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Node>, ExitError> {
 /// Like [`read`], but also returns each node's address for TLS clients.
 pub(super) fn read_with_tls(file: &Path) -> Result<(Vec<Node>, Vec<TlsAddress>), ExitError> {
     let invalid = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|error| invalid(error.to_string()))?;
+    let bytes = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
+    let text = config_text::decode(&bytes).map_err(|why| invalid(why.to_string()))?;
     parse(&text).map_err(invalid)
 }
 

@@ -13,11 +13,11 @@ pub struct Flags {
     /// `allow-oom`: the program may run while the server is over its memory limit.
     pub allow_oom: bool,
     /// `allow-stale`: the program may run on a stale replica.
-    pub(crate) allow_stale: bool,
+    pub allow_stale: bool,
     /// `no-cluster`: the program must not run in cluster mode.
-    pub(crate) no_cluster: bool,
+    pub no_cluster: bool,
     /// `allow-cross-slot-keys`: the program may access keys of several slots.
-    pub(crate) allow_cross_slot_keys: bool,
+    pub allow_cross_slot_keys: bool,
 }
 
 impl Flags {

@@ -13,7 +13,6 @@
 use crate::config::Config;
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::config::auth::Users;
 use dht_data::config::nodes::{Node, fingerprint};
 use dht_data::protocol::reply::ReplyTo;
 use machine::blob::BLOB_MIN;

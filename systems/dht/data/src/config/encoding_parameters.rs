@@ -35,7 +35,7 @@ static PARAMETERS: [(&[&str], i64, Syntax); 12] = [
 ];
 
 /// The current values, in the order of [`PARAMETERS`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EncodingParameters([i64; PARAMETERS.len()]);
 
 impl Default for EncodingParameters {

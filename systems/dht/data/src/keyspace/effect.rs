@@ -13,7 +13,8 @@ pub mod streams;
 pub mod users;
 mod whole_values;
 
-pub use whole_values::{write_value, write_value_in_parts};
+pub(crate) use whole_values::write_value;
+pub use whole_values::write_value_in_parts;
 
 use crate::keyspace::programs::DefinitionsVersion;
 use crate::values::hash::Field;

@@ -12,7 +12,7 @@ use crate::values::hash::{Field, Hash, HashRef, StoredField};
 
 /// A hash whose changes are recorded.
 #[derive(Debug)]
-pub struct HashEditor<'a, 'j> {
+pub(crate) struct HashEditor<'a, 'j> {
     hash: &'a mut Hash,
     journal: &'a mut KeyJournal<'j>,
     seed: u64,
@@ -39,7 +39,7 @@ impl HashEditor<'_, '_> {
     }
 
     /// Returns whether the field existed.
-    pub fn remove(&mut self, name: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         self.save(name);
         let existed = self.hash.remove(name);
         if existed {

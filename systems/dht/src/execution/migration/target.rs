@@ -12,7 +12,6 @@ use core::mem::take;
 use core::time::Duration;
 use dht_data::keyspace::effect::Effect;
 use dht_data::keyspace::ownership::{Import, SlotRelease};
-use dht_data::keyspace::store::Store;
 use dht_data::sharding::ShardId;
 use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::Instant;

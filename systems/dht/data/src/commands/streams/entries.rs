@@ -1,6 +1,6 @@
 //! The commands on the entries of one stream: XADD, XTRIM, XDEL, XSETID and XLEN.
 
-use super::idempotence::{self, Idempotence};
+use super::idempotence::Idempotence;
 use super::parse::{self, NewId, is_option};
 use super::references::{self, References};
 use super::replies::write_id;

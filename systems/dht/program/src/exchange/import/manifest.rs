@@ -2,17 +2,19 @@
 //!
 //! Each line is a list of names and values, such as `file appendonly.aof.1.base.rdb seq 1 type b`.
 
+use cli::options::config_text;
 use dht::export::requests;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use wire::Outcome;
 
 /// Returns the names of the files to load, in order: the base file, and then the incremental files.
-pub(super) fn parse(text: &[u8]) -> Result<Vec<OsString>, String> {
+pub(super) fn parse(bytes: &[u8]) -> Result<Vec<OsString>, String> {
     let mut base = None;
     let mut increments: Vec<(i64, OsString)> = Vec::new();
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-    for (index, line) in text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).enumerate() {
+    // Redis escapes the bytes of a name that are not printable ASCII, so a manifest is text.
+    let text = config_text::decode(bytes)?;
+    for (index, line) in text.lines().map(|line| line.as_bytes().trim_ascii()).enumerate() {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
