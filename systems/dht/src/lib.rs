@@ -84,7 +84,6 @@ pub use dht_data::protocol::framed_text;
 pub use execution::ownership::MoveStage;
 pub use log::{LOG_VERSION, export, import};
 pub use membership::view::{Standing, View};
-pub use message::Message;
 pub use service::Dht;
 
 /// The means by which a server in Redis's place writes Redis's files.

@@ -4,7 +4,7 @@ pub mod access_control;
 pub mod auth;
 pub(crate) mod encoding_parameters;
 pub mod eviction_policy;
-pub mod harmless_settings;
+pub(crate) mod harmless_settings;
 pub mod keyspace_events;
 mod limits;
 pub mod memory_amount;

@@ -89,11 +89,6 @@ pub(crate) fn run(options: &Options) -> Result<(), ExitError> {
 /// Starts the server's own prompt (`--prompt`) on a new thread. The prompt sends each request to the node in `--nodes` that owns
 /// the key, or to this server if there is no list of nodes. When the prompt ends, the server shuts down as on SIGTERM. Call this
 /// function after the server has become ready.
-pub(crate) fn start_in_server(own: SocketAddr, this: Option<This>, credentials: Option<Credentials>) {
-    start_prompt(own, this, credentials, None);
-}
-
-/// Like [`start_in_server`], for servers that may require TLS.
 pub(super) fn start_prompt(
     own: SocketAddr,
     this: Option<This>,

@@ -8,7 +8,6 @@
 //!
 //! `"tls"` is a node's RESP port for TLS clients, and `"hostname"` is the name in its certificate.
 
-use cli::options::config_text;
 use dht::TlsAddress;
 use dht::nodes::{NODES_MAX, Node, Rule};
 use reactor::ExitError;
@@ -47,7 +46,7 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Node>, ExitError> {
 pub(super) fn read_with_tls(file: &Path) -> Result<(Vec<Node>, Vec<TlsAddress>), ExitError> {
     let invalid = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
     let bytes = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
-    let text = config_text::decode(&bytes).map_err(|why| invalid(why.to_string()))?;
+    let text = cli::text::decode(&bytes).map_err(invalid)?;
     parse(&text).map_err(invalid)
 }
 
@@ -210,5 +209,15 @@ mod tests {
         check(&format!("{{{}, {}}}", node("0", 1), node("01", 2)), "\"01\" is not one");
         check(&format!("{{{}, {}}}", node("0", 1), node("0", 2)), "node 0 is listed twice");
         check(&format!("{{{}, {}}}", node("0", 1), node("1", 1)), "nodes 0 and 1 both have 127.0.0.1:1");
+    }
+
+    #[test]
+    fn a_file_may_have_a_byte_order_mark() {
+        let text = "\u{feff}{\"0\": {\"ip\": \"127.0.0.1\", \"port\": 5050}}";
+        let file = tempfile::NamedTempFile::new().expect("the directory is writable");
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            std::fs::write(&file, bytes).expect("the file is writable");
+            assert_eq!(read_with_tls(file.path()).expect("the list is valid").0[0].frame.port(), 5050);
+        }
     }
 }

@@ -54,16 +54,11 @@ impl Options {
         self.nodes.as_ref().map_or(Ok(Vec::new()), |file| Ok(nodes_file::read_with_tls(file)?.1))
     }
 
-    /// Finds this node in the list, or returns `None` without `--nodes`. `frame_port` is the value of `--frame-port` or
-    /// its default.
+    /// Finds this node in the list, or returns `None` without `--nodes`. `addresses` are those of `--listen`, and the ports are the values
+    /// of `--frame-port` and `--port` if they were given.
     ///
     /// # Errors
     /// Status 2 if the list is invalid or does not contain this node.
-    pub(crate) fn this(&self, listen: IpAddr, frame_port: u16) -> Result<Option<This>, ExitError> {
-        self.find(&[listen], Some(frame_port), None)
-    }
-
-    /// Like [`this`](Self::this), for all addresses of `--listen`, and the values of `--frame-port` and `--port` if they were given.
     pub(super) fn find(
         &self,
         addresses: &[IpAddr],

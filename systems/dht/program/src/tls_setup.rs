@@ -69,19 +69,18 @@ impl TlsSetupOptions {
         nodes: Vec<TlsAddress>,
     ) -> Result<TlsSetup, ExitError> {
         let listed = this.and_then(|this| nodes.get(usize::from(this.id.0))).cloned().unwrap_or_default();
-        let mut setup = TlsSetup::default();
-        setup.port = listeners.tls.map(|at| at.port());
-        setup.announced.host = self.cluster_announce_hostname.as_deref().map(str::to_owned).or(listed.host);
-        setup.announced.port = match self.cluster_announce_tls_port {
-            0 => setup.port,
-            mapped => setup.port.and(Some(mapped)),
+        let port = listeners.tls.map(|at| at.port());
+        let announced = TlsAddress {
+            host: self.cluster_announce_hostname.as_deref().map(str::to_owned).or(listed.host),
+            port: match self.cluster_announce_tls_port {
+                0 => port,
+                mapped => port.and(Some(mapped)),
+            },
         };
-        this.map_or(Ok(()), |this| check_listed_port(this, listed.port, setup.announced.port))?;
+        this.map_or(Ok(()), |this| check_listed_port(this, listed.port, announced.port))?;
         let all_have_tls = !nodes.is_empty() && nodes.iter().all(|node| node.port.is_some());
-        setup.dials_nodes = all_have_tls || listeners.tls == Some(listeners.resp);
-        setup.nodes = nodes;
-        setup.parameters = self.parameters(accept);
-        Ok(setup)
+        let dials_nodes = all_have_tls || listeners.tls == Some(listeners.resp);
+        Ok(TlsSetup { port, announced, nodes, dials_nodes, parameters: self.parameters(accept) })
     }
 
     /// Returns the options under the names that Redis uses in CONFIG GET.

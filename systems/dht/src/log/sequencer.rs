@@ -3,6 +3,7 @@
 //! The sequencer parses nothing, and passes the buffers of the cores to the runtime. It makes all cores stop reading requests while the disk is slow, and makes them refuse
 //! writes while the disk is full. This bounds the amount of effects that wait here.
 
+use crate::config::Config;
 use crate::config::dumps::LogMark;
 use crate::log::record::{PIECE_MAX, write_pieces};
 use crate::log::recovery::Summary;
@@ -12,7 +13,6 @@ use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
-use crate::config::Config;
 use dht_data::config::{Durability, Limits};
 use dht_data::keyspace::effect::buffers::EffectBuffers;
 use dht_data::protocol::errors::StorageError;

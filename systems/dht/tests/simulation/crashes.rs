@@ -81,10 +81,7 @@ fn sync_keeps_every_write_that_was_acknowledged_or_read() {
 
 #[test]
 fn write_keeps_everything_after_a_kill_and_a_prefix_after_a_power_cut() {
-    let write = |seed| {
-        let mut setup = setup(seed, Durability::Write);
-        setup
-    };
+    let write = |seed| setup(seed, Durability::Write);
     for_seeds(16, |seed| {
         let full_disk = if seed % 3 == 0 { 50 } else { 0 };
         run_with(

@@ -45,7 +45,7 @@ impl Slots<'_> {
 
 /// Identifies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct TransactionId {
+pub(in crate::log) struct TransactionId {
     /// A random number that the coordinating core chose at startup.
     pub(crate) incarnation: u64,
     /// The coordinating core.

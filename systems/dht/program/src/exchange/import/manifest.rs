@@ -2,7 +2,6 @@
 //!
 //! Each line is a list of names and values, such as `file appendonly.aof.1.base.rdb seq 1 type b`.
 
-use cli::options::config_text;
 use dht::export::requests;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
@@ -13,7 +12,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<OsString>, String> {
     let mut base = None;
     let mut increments: Vec<(i64, OsString)> = Vec::new();
     // Redis escapes the bytes of a name that are not printable ASCII, so a manifest is text.
-    let text = config_text::decode(bytes)?;
+    let text = cli::text::decode_with_comments(bytes)?;
     for (index, line) in text.lines().map(|line| line.as_bytes().trim_ascii()).enumerate() {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
