@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import json
+import shlex
 import shutil
 import tarfile
 import threading
@@ -92,7 +93,7 @@ def test_the_only_node_is_replaced_after_its_job_has_ended(cluster):
     assert "not empty" in cluster.run(*join, cluster.data_of(1), status=5)
     until(lambda: "started" in cluster.run("logs", job, at=1), "the job to start")
     advice = cluster.run("nodes", "replace", "node-1", "localhost:{}/{}".format(*cluster.ports[2]), at=1)
-    cluster.start(2, *next(line for line in advice.splitlines() if "--join" in line).split()[1:])
+    cluster.start(2, *shlex.split(next(line for line in advice.splitlines() if "--join" in line))[1:])
     until(lambda: cluster.members(1)[1]["waits"] == "waits for 1 running job", lambda: cluster.members(1))
     (cluster.home / "gate").touch()
     assert_exits(cluster, 1, 2, REMOVED)
