@@ -70,7 +70,7 @@ pub enum Storage {
     /// They are also written to the service's own log, so they survive a restart.
     Log,
     /// They are in a store that this service shares with others.
-    Shared(SharedStore),
+    Shared(Box<SharedStore>),
 }
 
 /// A Redis, Valkey or `dht` server that holds the functions, tasks and results of several services.

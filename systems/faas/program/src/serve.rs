@@ -439,7 +439,7 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
             .then(|| drain::timeout(common.drain_timeout, true)),
         limits: cli.limits(if shared_store.is_some() { 1 } else { count }),
         storage: match shared_store {
-            Some(store) => Storage::Shared(store),
+            Some(store) => Storage::Shared(Box::new(store)),
             None if data.is_some() => Storage::Log,
             None => Storage::Memory,
         },
