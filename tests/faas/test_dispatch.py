@@ -144,9 +144,10 @@ def test_prefetched_tasks_are_stored_as_running(site):
     tasks = prefetch(faas)
     # Services of release 0.1.6 on the same store expect the state `running`.
     assert {id.decode() for id in server.ask("ZRANGE", "{faas}:state:running", 0, -1)} == set(tasks)
-    # It also leaves a task in the indexes of prefetched tasks when it ends the lease.
+    # Release 0.1.2 left a task in the indexes of prefetched tasks when it ended the lease. The audit removes it.
     for index in ("{faas}:prefetched:f", "{faas}:prefetched:g"):
         server.ask("ZADD", index, server.ask("ZSCORE", index, tasks[1]), str(uuid.uuid4()))
+    assert server.ask("HDEL", "{faas}:totals", "audited") == 1
     until(lambda: faas.get("/").json()["tasks"]["running"] == 1 == faas.get("/groups/g").json()["counts"]["running"])
     faas.post("/cancel", json={"task_ids": tasks})
     assert not server.ask("KEYS", "*:prefetched:*")
