@@ -9,13 +9,10 @@ use machine::message::{Batch, Message as _};
 use machine::{CoreId, Instant, NodeId, Seed, ShardInfo};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use waves::message::{ArchivedMessage, Message};
-use waves::topology::generator::Family;
-use waves::topology::partition::{Partition, Placement};
-use waves::topology::{Network, UnitId, plain_units};
-use waves::wave::algorithm::{UnitState, WaveEvent};
-use waves::wave::running::{CoreState, RunningWaves};
-use waves::wave::{Algorithm, Purpose, WaveId, WaveInfo, WaveLimits};
+use waves::{
+    Algorithm, ArchivedMessage, CoreState, Family, Message, Network, Partition, Placement, Purpose,
+    RunningWaves, UnitId, UnitState, WaveEvent, WaveId, WaveInfo, WaveLimits, plain_units,
+};
 
 const UNITS: u32 = 10_000;
 

@@ -18,7 +18,7 @@ mod websocket;
 
 pub(crate) use websocket::MemberMessage;
 
-use crate::config::{Config, Security};
+use crate::config::Config;
 use crate::message::{COORDINATOR, Cx, Message, Recipient, ReplyTo};
 use crate::topology::request::Refusal;
 use crate::topology::{NetworkState, UnitId};
@@ -104,18 +104,13 @@ impl Api {
             deliveries: Deliveries::new(seed.stream("nonces")),
             receiver_hosts: config.receiver_hosts.clone(),
             host_names: config.host_names.clone(),
-            balancer_ports: config.http.iter().map(SocketAddr::port).collect(),
+            balancer_ports: config.http.iter().map(SocketAddr::port).chain(config.tls_port).collect(),
             addresses: config.http.iter().chain(&config.units).copied().collect(),
             rng: seed.stream("balance"),
             is_multiprocess: config.is_multiprocess,
             member_messages: Vec::new(),
             is_draining: false,
         }
-    }
-
-    pub(crate) fn secure(&mut self, security: &Security) {
-        self.server.set_tokens(security.tokens.clone());
-        self.balancer_ports.extend(security.tls_port);
     }
 
     /// Opens this core's listeners. Only a unit's own core listens on that unit's address. Every core listens on the balancer's

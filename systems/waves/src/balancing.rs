@@ -2,12 +2,12 @@
 //!
 //! There are three balancers: greedy, diffusion and random matchings. [`compare`] runs them side by side.
 
-pub mod chart;
-pub mod compare;
+pub(crate) mod chart;
+pub(crate) mod compare;
 mod diffusion;
 mod greedy;
 mod matching;
-pub mod matching_bound;
+pub(crate) mod matching_bound;
 
 use crate::topology::UnitId;
 use machine::Rng;

@@ -6,16 +6,16 @@
 //!
 //! | to find | look in |
 //! |---|---|
-//! | the algorithms, their messages, and the checks of their properties | [`wave`] |
-//! | the graph: files, generators, dead units and cut links | [`topology`] |
-//! | balancers and measures of imbalance | [`balancing`] |
+//! | the algorithms, their messages, and the checks of their properties | `wave` |
+//! | the graph: files, generators, dead units and cut links | `topology` |
+//! | balancers and measures of imbalance | `balancing` |
 //! | the HTTP interface | `api` |
-//! | running each unit as a separate process | [`multiprocess`] |
+//! | running each unit as a separate process | `multiprocess` |
 //!
 //! Invariants:
 //!
 //! - Without failures, a wave sends no more messages than its algorithm's bound allows, and every unit takes part before the
-//!   wave's result is decided. [`wave::monitor`] checks this for each wave.
+//!   wave's result is decided. `wave::monitor` checks this for each wave.
 //! - With failures, a wave still terminates, and its result lists the missing units.
 //! - Waves can run concurrently, up to the limit that `WaveLimits::waves_max` sets for each core.
 //! - Each task either finishes exactly once, or is lost when its unit dies.
@@ -24,17 +24,37 @@
 #![forbid(unsafe_code)]
 
 mod api;
-pub mod balancing;
+mod balancing;
 mod config;
-pub mod message;
-pub mod multiprocess;
+mod message;
+mod multiprocess;
 mod service;
-pub mod settings;
+mod settings;
 mod tasks;
-pub mod topology;
-pub mod wave;
+mod topology;
+mod wave;
 
-#[doc(hidden)]
-pub use config::Secured;
-pub use config::{Config, Security};
-pub use service::{Waves, WavesService};
+// The program uses these items.
+pub use balancing::Balancer;
+pub use balancing::chart::svg as comparison_chart;
+pub use balancing::compare::{Scenario, all_balancers, run as compare_balancers, table as comparison_table};
+pub use balancing::matching_bound::measure as measure_matching_bound;
+pub use config::Config;
+pub use multiprocess::{MemberConfig, MemberProcess, PROCESSES_MAX, SocketDirectory};
+pub use service::Waves;
+pub use settings::{Settings, read as read_settings};
+pub use topology::file::{FILE_MAX, decode as decode_file, read as read_topology, write as write_topology};
+pub use topology::generator::Family;
+pub use topology::{Network, UNITS_MAX, UnitSpec, plain_units};
+pub use wave::WaveLimits;
+
+// The simulation tests and the example use these items to run the algorithms without the service.
+pub use message::{ArchivedMessage, Message};
+pub use topology::UnitId;
+pub use topology::partition::{ComponentSize, Location, Partition, Placement};
+pub use wave::algorithm::{UnitState, WaveEvent};
+pub use wave::counts::WaveCounts;
+pub use wave::message::{MessageKind, WaveMessage, Word};
+pub use wave::monitor::{Verdict, Verdicts, evaluate, messages_max};
+pub use wave::running::{CoreState, RunningWaves};
+pub use wave::{Algorithm, Decision, Purpose, Reading, WaveId, WaveInfo};

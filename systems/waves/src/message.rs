@@ -86,7 +86,7 @@ pub struct ReplyTo {
 
 impl ReplyTo {
     /// No reply is wanted.
-    pub const NOBODY: Self = Self { core: 0, recipient: Recipient::Nobody };
+    pub(crate) const NOBODY: Self = Self { core: 0, recipient: Recipient::Nobody };
 }
 
 /// Identifies the recipient of a reply within its core.

@@ -16,10 +16,9 @@ mod packet;
 mod pending_replies;
 mod processes;
 
-pub use config::{Key, MemberConfig};
+pub use config::{MemberConfig, SocketDirectory};
 
 use crate::api::MemberMessage;
-use crate::config::{Secured, Security};
 use crate::message::{COORDINATOR, Cx, Message, ReplyTo};
 use crate::service::Waves;
 use crate::topology::request::ChangeRequest;
@@ -27,7 +26,6 @@ use crate::topology::{NetworkChange, UnitId};
 use crate::wave::json::JsonCodec;
 use connections::{Connections, Frame};
 use context::MemberContext;
-use core::marker::PhantomData;
 use delivery::{Deliveries, Delivery};
 use machine::{
     ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Now, Opened,
@@ -46,12 +44,8 @@ pub const PROCESSES_MAX: usize = 60;
 const REDIAL: TimerId = TimerId(8);
 
 /// One process of a network of units.
-pub type MemberProcess = MemberService<MemberConfig>;
-
-/// The service [`MemberProcess`] with a configuration of type `M`.
-#[doc(hidden)]
 #[derive(Debug)]
-pub struct MemberService<M> {
+pub struct MemberProcess {
     config: MemberConfig,
     waves: Waves,
     connections: Connections,
@@ -65,23 +59,21 @@ pub struct MemberService<M> {
     is_shutting_down: bool,
     /// Whether the `Waves` service has completed its shutdown. The process may still be waiting for its child processes to exit.
     is_complete: bool,
-    config_type: PhantomData<fn(M)>,
 }
 
-impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberService<M> {
-    type Config = M;
+impl Service for MemberProcess {
+    type Config = MemberConfig;
     type Message = Message;
 
-    fn start(config: &M, cx: &mut impl Cx) -> Self {
-        let Secured { config, security } = config.clone().into();
+    fn start(config: &MemberConfig, cx: &mut impl Cx) -> Self {
         let (mut deliveries, mut is_complete) = (Deliveries::new(), false);
-        let connections = Connections::new(cx.seed().stream("nonces"), config.config.tokens.first().cloned());
+        let connections = Connections::new(cx.seed().stream("nonces"), config);
         let shard = shard(config.member, cx);
         let mut member_cx =
             MemberContext { cx, shard, deliveries: &mut deliveries, is_complete: &mut is_complete };
-        let mut process = Self {
-            waves: Waves::start(&config.config, &mut member_cx),
-            config,
+        Self {
+            waves: Waves::start(&config.waves, &mut member_cx),
+            config: config.clone(),
             connections,
             pending_replies: PendingReplies::default(),
             codec: JsonCodec::default(),
@@ -90,10 +82,7 @@ impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberService
             redial_at: None,
             is_shutting_down: false,
             is_complete: false,
-            config_type: PhantomData,
-        };
-        security.iter().for_each(|security| process.secure(security));
-        process
+        }
     }
 
     fn on_ready(&mut self, cx: &mut impl Cx) {
@@ -108,7 +97,7 @@ impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberService
         }
         if self.config.member == COORDINATOR.0 {
             for unit in 0..self.waves.network.graph.units().len() as u32 {
-                self.processes.start(UnitId(unit), &self.config.program, false, cx);
+                self.processes.start(UnitId(unit), &self.config, false, cx);
             }
         }
     }
@@ -204,9 +193,8 @@ impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberService
         self.run(cx, |waves, cx| waves.on_work_done(ticket, result, cx));
     }
 
-    fn on_reload(&mut self, config: &M, cx: &mut impl Cx) {
-        let Secured { config, .. } = config.clone().into();
-        self.run(cx, |waves, cx| waves.on_reload(&config.config, cx));
+    fn on_reload(&mut self, config: &MemberConfig, cx: &mut impl Cx) {
+        self.run(cx, |waves, cx| waves.on_reload(&config.waves, cx));
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Cx) {
@@ -234,14 +222,7 @@ fn shard(member: u16, cx: &impl Context) -> ShardInfo {
     ShardInfo { core: CoreId(member), cores: PROCESSES_MAX as u16 + 1, ..cx.shard() }
 }
 
-impl<M> MemberService<M> {
-    /// Applies the settings for TLS and logins. Call it before the first event.
-    pub fn secure(&mut self, security: &Security) {
-        self.waves.secure(security);
-        self.processes.arguments = security.unit_arguments.clone();
-        self.connections.security = security.clone();
-    }
-
+impl MemberProcess {
     /// Passes an event to the service, and delivers the messages that it sends.
     fn run<C: Cx>(&mut self, cx: &mut C, event: impl FnOnce(&mut Waves, &mut MemberContext<'_, C>)) {
         let mut deliveries = Deliveries::new();
@@ -279,7 +260,7 @@ impl<M> MemberService<M> {
                 let network = &self.waves.network;
                 let changes = network.damage().filter(|change| *change != NetworkChange::Kill(unit.0));
                 let changes: Vec<NetworkChange> = changes.collect();
-                self.config.config.network = network.graph.clone();
+                self.config.waves.network = network.graph.clone();
                 cx.write(conn, self.config.write(unit, &changes, is_late).as_bytes());
                 cx.close_write(conn);
                 if self.waves.has_listeners(COORDINATOR) {

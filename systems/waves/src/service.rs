@@ -9,14 +9,13 @@ mod waves;
 
 use crate::api::Api;
 use crate::api::live_events::{self, LiveEvents};
-use crate::config::{Config, Secured, Security};
+use crate::config::Config;
 use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, ReplyTo, send_to_unit};
 use crate::topology::partition::Placement;
 use crate::topology::{NetworkChange, NetworkState, UnitId};
 use crate::wave::algorithm::WaveEvent;
 use crate::wave::{Algorithm, Purpose, WaveId};
 use coordinator::Coordinator;
-use core::marker::PhantomData;
 use machine::{
     Blob, ConnId, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Peer, Service, Ticket, TimerId,
 };
@@ -27,12 +26,8 @@ use units::LocalUnits;
 use waves::{LocalWaves, proceed};
 
 /// One core of a network of units.
-pub type Waves = WavesService<Config>;
-
-/// The service [`Waves`] with a configuration of type `C`.
-#[doc(hidden)]
 #[derive(Debug)]
-pub struct WavesService<C> {
+pub struct Waves {
     config: Config,
     pub(crate) network: NetworkState,
     units: LocalUnits,
@@ -42,33 +37,28 @@ pub struct WavesService<C> {
     pub(crate) api: Api,
     events: LiveEvents,
     timers: Timers,
-    config_type: PhantomData<fn(C)>,
 }
 
-impl<C: Clone + Into<Secured<Config>> + 'static> Service for WavesService<C> {
-    type Config = C;
+impl Service for Waves {
+    type Config = Config;
     type Message = Message;
 
-    fn start(config: &C, cx: &mut impl Cx) -> Self {
-        let Secured { config, security } = config.clone().into();
+    fn start(config: &Config, cx: &mut impl Cx) -> Self {
         let (shard, seed) = (cx.shard(), cx.seed());
         let placement =
             if config.is_multiprocess { Placement::ProcessPerUnit } else { Placement::hash_ring(shard) };
         let network = NetworkState::new(config.network.clone(), shard, placement);
-        let mut waves = Self {
+        Self {
             units: LocalUnits::new(&network),
             waves: LocalWaves::new(config.limits, shard.cores),
             transfers: TaskTransfers::new(seed.stream("balance")),
             coordinator: Coordinator::default(),
-            api: Api::new(&config, &seed),
+            api: Api::new(config, &seed),
             events: LiveEvents::default(),
             timers: Timers::default(),
             network,
-            config,
-            config_type: PhantomData,
-        };
-        security.iter().for_each(|security| waves.secure(security));
-        waves
+            config: config.clone(),
+        }
     }
 
     fn on_ready(&mut self, cx: &mut impl Cx) {
@@ -138,8 +128,7 @@ impl<C: Clone + Into<Secured<Config>> + 'static> Service for WavesService<C> {
     }
 
     /// Reloads only the settings and the balancer. The network changes only through requests.
-    fn on_reload(&mut self, config: &C, cx: &mut impl Cx) {
-        let Secured { config, .. } = config.clone().into();
+    fn on_reload(&mut self, config: &Config, cx: &mut impl Cx) {
         (self.config.settings, self.config.balancer) = (config.settings, config.balancer);
         self.after_event(cx);
     }
@@ -157,12 +146,7 @@ impl<C: Clone + Into<Secured<Config>> + 'static> Service for WavesService<C> {
     }
 }
 
-impl<C> WavesService<C> {
-    /// Applies the settings for TLS and logins. Call it before the first event.
-    pub fn secure(&mut self, security: &Security) {
-        self.api.secure(security);
-    }
-
+impl Waves {
     /// Runs after an event has been handled. Sends the messages that the event has produced, and updates the timers.
     fn after_event(&mut self, cx: &mut impl Cx) {
         self.on_wave_events(cx);

@@ -4,15 +4,14 @@
 //! it is cut, so a wave that runs during a change cannot confuse two units. A link (a, b) makes b a child of a. All algorithms
 //! except `Directed` use links in both directions.
 
-pub mod change;
-pub mod file;
-pub mod generator;
-pub mod partition;
-#[doc(hidden)]
-pub mod request;
+pub(crate) mod change;
+pub(crate) mod file;
+pub(crate) mod generator;
+pub(crate) mod partition;
+pub(crate) mod request;
 pub(crate) mod state;
 
-pub use change::NetworkChange;
+pub(crate) use change::NetworkChange;
 pub(crate) use state::NetworkState;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const UNITS_MAX: usize = 65_536;
 
 /// The maximum number of links.
-pub const LINKS_MAX: usize = 1 << 20;
+pub(crate) const LINKS_MAX: usize = 1 << 20;
 
 /// The maximum number of CPUs of a unit.
-pub const CPU_MAX: u32 = 4096;
+pub(crate) const CPU_MAX: u32 = 4096;
 
 /// The maximum length of a unit's name in bytes.
-pub const NAME_MAX: usize = 64;
+pub(crate) const NAME_MAX: usize = 64;
 
 /// A unit, by its position in [`Network::units`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -173,7 +172,7 @@ impl Network {
 
     /// The properties of a unit.
     #[must_use]
-    pub fn spec(&self, unit: UnitId) -> Option<&UnitSpec> {
+    pub(crate) fn spec(&self, unit: UnitId) -> Option<&UnitSpec> {
         self.units.get(unit.index())
     }
 

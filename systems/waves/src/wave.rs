@@ -9,23 +9,23 @@
 //!
 //! [`running`] tracks every wave in which a core's units take part, and `started` tracks the waves that the core's own units initiated.
 
-pub mod algorithm;
-pub mod counts;
+pub(crate) mod algorithm;
+pub(crate) mod counts;
 mod echo;
 pub(crate) mod finn;
-pub mod info;
+pub(crate) mod info;
 pub(crate) mod json;
-pub mod limits;
-pub mod message;
+pub(crate) mod limits;
+pub(crate) mod message;
 mod missing;
-pub mod monitor;
-pub mod recording;
-pub mod result;
-pub mod running;
+pub(crate) mod monitor;
+pub(crate) mod recording;
+pub(crate) mod result;
+pub(crate) mod running;
 pub(crate) mod spanning_tree;
 pub(crate) mod started;
 mod unit_set;
 
 pub use info::{Algorithm, Purpose, WaveId, WaveInfo};
 pub use limits::WaveLimits;
-pub use result::{Decision, Missing, MissingReason, Reading};
+pub use result::{Decision, Missing, Reading};

@@ -4,8 +4,7 @@
 
 use clap::Args;
 use reactor::ExitError;
-use waves::topology::generator::Family;
-use waves::topology::{Network, UNITS_MAX, plain_units};
+use waves::{Family, Network, UNITS_MAX, plain_units};
 
 /// The default number of units.
 pub(crate) const UNITS: u32 = 8;

@@ -1,13 +1,10 @@
 //! The `waves` program: parses the options and starts the network. The vertices of the network's graph are called units.
-//!
-//! This library is internal. Only the items that `serve` re-exports are released.
 
 #![forbid(unsafe_code)]
-#![doc(hidden)]
 
 mod graph;
 mod help;
-pub mod security;
+mod security;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use cli::doctor::{self, Start};
@@ -19,20 +16,17 @@ use cli::options::values;
 use cli::process::logs;
 use cli::security::auth;
 use graph::{Graph, GraphOptions, UNITS};
-use reactor::{ExitError, ListenAddresses, ProcessSupervisor, RuntimeConfig};
+use reactor::{ExitError, ProcessSupervisor, RuntimeConfig};
 use security::{SecurityOptions, UnitOptions, listen_privately};
 use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use waves::balancing::{Balancer, chart, compare, matching_bound};
-use waves::multiprocess::{self, MemberConfig, MemberService};
-use waves::settings::{self, Settings};
-use waves::topology::file;
-use waves::topology::{Network, UnitSpec};
-use waves::wave::WaveLimits;
-use waves::{Config, Secured, Security, WavesService};
+use waves::{
+    Balancer, Config, FILE_MAX, MemberConfig, MemberProcess, Network, PROCESSES_MAX, Scenario, Settings,
+    UnitSpec, WaveLimits, Waves,
+};
 
 /// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 1000;
@@ -150,7 +144,7 @@ pub fn main() -> ! {
         Action::Up(args) => up(&args),
         Action::Unit(args) => unit(&args),
         Action::Generate(graph) => {
-            graph.with_defaults().generate().map(|network| logs::print(&file::write(&network)))
+            graph.with_defaults().generate().map(|network| logs::print(&waves::write_topology(&network)))
         }
         Action::Compare(args) => compare(&args),
         Action::Doctor(certificates) => {
@@ -169,13 +163,13 @@ fn compare(args: &Compare) -> Result<(), ExitError> {
         eprintln!("waves compare ignores --cpu, because it gives every unit four CPUs");
     }
     let Graph { family, units, seed, .. } = args.graph.with_defaults();
-    let plan = compare::Scenario { family: family.1, units, tasks: args.tasks, rounds: args.rounds, seed };
-    let results = compare::run(&plan, &compare::all_balancers());
+    let plan = Scenario { family: family.1, units, tasks: args.tasks, rounds: args.rounds, seed };
+    let results = waves::compare_balancers(&plan, &waves::all_balancers());
     let title = format!("{} of {units} units, {} tasks per CPU, seed {seed}", family.0, args.tasks);
-    let bound = matching_bound::measure(&plan);
-    logs::print(&format!("{title}\n{}\n{bound}\n", compare::table(&results)));
+    let bound = waves::measure_matching_bound(&plan);
+    logs::print(&format!("{title}\n{}\n{bound}\n", waves::comparison_table(&results)));
     let Some(file) = &args.svg else { return Ok(()) };
-    std::fs::write(file, chart::svg(&title, &results))
+    std::fs::write(file, waves::comparison_chart(&title, &results))
         .map_err(|error| ExitError::misuse(format!("{}: {error}", file.display())))
 }
 
@@ -188,11 +182,11 @@ fn text(named: Option<&Path>, default: Option<&str>) -> Result<Option<(PathBuf, 
     };
     let invalid = |why: String| ExitError::misuse(format!("{}: {why}", path.display()));
     let length = std::fs::metadata(path).map_err(|error| invalid(error.to_string()))?.len();
-    if length > file::FILE_MAX as u64 {
-        return Err(invalid(format!("has more than {} bytes", file::FILE_MAX)));
+    if length > FILE_MAX as u64 {
+        return Err(invalid(format!("has more than {} bytes", FILE_MAX)));
     }
     let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
-    let text = file::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let text = waves::decode_file(&bytes).map_err(|error| invalid(error.to_string()))?;
     Ok(Some((path.to_owned(), text)))
 }
 
@@ -200,7 +194,7 @@ fn text(named: Option<&Path>, default: Option<&str>) -> Result<Option<(PathBuf, 
 fn load_network(args: &Up) -> Result<(Network, String), ExitError> {
     match text(args.topology.as_deref(), (!args.graph.is_any_set()).then_some(TOPOLOGY))? {
         Some((path, text)) => {
-            let network = file::read(&text);
+            let network = waves::read_topology(&text);
             let network =
                 network.map_err(|invalid| ExitError::misuse(format!("{}: {invalid}", path.display())))?;
             let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -217,7 +211,7 @@ fn settings(args: &Up) -> Result<Settings, ExitError> {
     let Some((path, text)) = text(args.settings.as_deref(), Some(SETTINGS))? else {
         return Ok(Settings::default());
     };
-    settings::read(&text).map_err(|invalid| ExitError::misuse(format!("{}: {invalid}", path.display())))
+    waves::read_settings(&text).map_err(|invalid| ExitError::misuse(format!("{}: {invalid}", path.display())))
 }
 
 /// Binds the ports of the first `--unit-ports` units. With `--port 0`, free ports are chosen instead. The units of the returned
@@ -253,17 +247,16 @@ fn bind_unit_ports(
 fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let tokens = auth::tokens(args.auth_file.as_deref())?;
-    let (mut ports, guard) = (common.ports(), Guard::Token(!tokens.is_empty()));
+    let full_tokens = auth::tokens(args.auth_file.as_deref())?;
+    let (mut ports, guard) = (common.ports(), Guard::Token(!full_tokens.is_empty()));
     ports.check("--listen", common.listen, guard)?;
-    let (port, mut security) = args.security.apply(&mut ports, args.port.0, &tokens)?;
+    let (port, tokens) = args.security.apply(&mut ports, args.port.0, &full_tokens)?;
     let settings = settings(args)?;
     let (network, label) = load_network(args)?;
-    if args.processes && network.units().len() > multiprocess::PROCESSES_MAX {
+    if args.processes && network.units().len() > PROCESSES_MAX {
         let units = network.units().len();
-        let max = multiprocess::PROCESSES_MAX;
         return Err(ExitError::misuse(format!(
-            "--processes is for up to {max} units, but the network has {units}"
+            "--processes is for up to {PROCESSES_MAX} units, but the network has {units}"
         )));
     }
     // The supervisor must be forked before any thread is started.
@@ -273,7 +266,6 @@ fn up(args: &Up) -> Result<(), ExitError> {
     let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
     let at = bind("http", port)?;
     let tls_at = ports.bind_tls(at, guard)?;
-    security.tls_port = tls_at.map(|at| at.port());
     let page_port = args.page_port.unwrap_or(if port == 0 { 0 } else { 3000 });
     let mut http = vec![at];
     // Port 3000 is often taken by a development server. That is not fatal, because the main port serves the page too.
@@ -301,9 +293,6 @@ fn up(args: &Up) -> Result<(), ExitError> {
         notice.iter().for_each(|notice| logs::say(logs::Level::Info, notice));
     };
     let max_cpu = settings.max_cpu;
-    // The temporary directory for the units' sockets is removed when this function returns.
-    let _sockets = args.processes.then(|| args.security.prepare_units(&ports, &mut security)).transpose()?;
-    let addresses = ports.into_addresses();
     let config = Config {
         tokens,
         network: Arc::new(network),
@@ -320,6 +309,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
             ..WaveLimits::default()
         },
         http,
+        tls_port: tls_at.map(|at| at.port()),
         units,
         origins: args.origins.iter().map(|origin| origin.as_str().into()).collect(),
         host_names: common.host_names(),
@@ -328,11 +318,11 @@ fn up(args: &Up) -> Result<(), ExitError> {
         label,
     };
     if let Some(supervisor) = supervisor {
-        return up_multiprocess(args, config, security, at, addresses, supervisor, announce_ready);
+        return up_multiprocess(args, config, full_tokens, at, ports, supervisor, announce_ready);
     }
-    let mut plan = common.runtime("waves", Secured { config, security: Some(security) }, addresses);
+    let mut plan = common.runtime("waves", config, ports.into_addresses());
     plan.on_ready = Box::new(announce_ready);
-    reactor::run::<WavesService<Secured<Config>>>(plan).map(drop)
+    reactor::run::<Waves>(plan).map(drop)
 }
 
 /// Runs the main process of `waves up --processes`, in which each unit is a separate process. The main process is called the
@@ -340,28 +330,33 @@ fn up(args: &Up) -> Result<(), ExitError> {
 fn up_multiprocess(
     args: &Up,
     config: Config,
-    mut security: Security,
+    full_tokens: Vec<Box<str>>,
     balancer_at: SocketAddr,
-    addresses: ListenAddresses,
+    ports: Ports,
     supervisor: ProcessSupervisor,
     announce_ready: impl FnOnce() + Send + 'static,
 ) -> Result<(), ExitError> {
     let common = &args.common;
-    listen_privately(&addresses, &security, 0, balancer_at)?;
-    security.unit_arguments.push(format!("--listen={}", common.addresses()).into());
     let units = config.units.clone();
-    let member = MemberConfig {
+    let mut member = MemberConfig {
+        waves: config,
         member: 0,
         key: options::random().map_err(|error| ExitError::misuse(format!("/dev/urandom: {error}")))?,
         ip: common.listen,
         balancer_at,
+        socket_directory: None,
+        full_tokens,
         program: options::own_program()?,
+        unit_arguments: vec![format!("--listen={}", common.addresses()).into()],
         changes: Vec::new(),
         is_late: false,
         warn: |line| logs::say(logs::Level::Warn, line),
-        config,
     };
-    let mut plan = common.runtime("waves", Secured { config: member, security: Some(security) }, addresses);
+    // The temporary directory for the units' sockets is removed when this function returns.
+    let _sockets = args.security.prepare_units(&ports, &mut member)?;
+    let addresses = ports.into_addresses();
+    listen_privately(&addresses, &member, balancer_at)?;
+    let mut plan = common.runtime("waves", member, addresses);
     plan.supervisor = Some(supervisor);
     plan.use_one_core(&common.cores(), 0);
     plan.on_ready = Box::new(move || {
@@ -382,26 +377,26 @@ fn up_multiprocess(
             announce_ready();
         });
     });
-    reactor::run::<MemberService<Secured<MemberConfig>>>(plan).map(drop)
+    reactor::run::<MemberProcess>(plan).map(drop)
 }
 
 /// Runs one unit, with the configuration that the balancer process writes to this process's standard input.
 fn unit(args: &UnitOptions) -> Result<(), ExitError> {
     let mut input = String::new();
-    let _ = std::io::stdin().take(file::FILE_MAX as u64).read_to_string(&mut input);
+    let _ = std::io::stdin().take(FILE_MAX as u64).read_to_string(&mut input);
     let member = MemberConfig::read(&input);
-    let member =
+    let mut member =
         member.ok_or_else(|| ExitError::misuse("`waves unit` is started by `waves up --processes`"))?;
     doctor::before_start(1, 0)?;
     let mut ports = Ports::of_child().with_list("--listen", &IpList::new(args.listen.iter().copied()));
-    let security = args.apply(&mut ports, &member.config.tokens)?;
+    args.apply(&mut ports, &mut member)?;
     let number = usize::from(member.member) - 1;
-    if let Some(at) = member.config.units.get(number) {
-        ports.bind("--listen", "unit", *at, Guard::Token(!member.config.tokens.is_empty()))?;
-        listen_privately(&ports.clone().into_addresses(), &security, member.member, *at)?;
+    if let Some(at) = member.waves.units.get(number) {
+        ports.bind("--listen", "unit", *at, Guard::Token(!member.waves.tokens.is_empty()))?;
+        listen_privately(&ports.clone().into_addresses(), &member, *at)?;
     }
-    let mut plan = RuntimeConfig::new("waves", Secured { config: member, security: Some(security) });
+    let mut plan = RuntimeConfig::new("waves", member);
     plan.listen = ports.into_addresses();
     plan.use_one_core(&[], number);
-    reactor::run::<MemberService<Secured<MemberConfig>>>(plan).map(drop)
+    reactor::run::<MemberProcess>(plan).map(drop)
 }

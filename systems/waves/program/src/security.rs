@@ -8,11 +8,12 @@ use cli::security::login_options::LoginOptions;
 use cli::security::tls_options::{AcceptOptions, DialOptions};
 use reactor::{ExitError, ListenAddresses};
 use std::net::{IpAddr, SocketAddr};
-use waves::Security;
+use waves::{MemberConfig, SocketDirectory};
+use web::Tokens;
 
 /// The options that `waves up` passes on to `waves unit`.
 #[derive(Args, Debug)]
-pub struct SecurityOptions {
+pub(crate) struct SecurityOptions {
     #[command(flatten)]
     logins: LoginOptions,
     #[command(flatten)]
@@ -23,7 +24,7 @@ pub struct SecurityOptions {
 
 /// The options of `waves unit`.
 #[derive(Args, Debug)]
-pub struct UnitOptions {
+pub(crate) struct UnitOptions {
     #[command(flatten)]
     security: SecurityOptions,
     /// Whether the unit's port refuses plain connections
@@ -38,16 +39,16 @@ pub struct UnitOptions {
 }
 
 impl SecurityOptions {
-    /// Loads the certificates and the read-only tokens. Returns the number of the main port, and the service's settings.
+    /// Loads the certificates and the read-only tokens. Returns the number of the main port, and the tokens that requests need.
     ///
     /// # Errors
     /// Fails with exit status 2 if an option or a file is unusable.
-    pub fn apply(
+    pub(crate) fn apply(
         &self,
         ports: &mut Ports,
         port: Option<u16>,
         tokens: &[Box<str>],
-    ) -> Result<(u16, Security), ExitError> {
+    ) -> Result<(u16, Tokens), ExitError> {
         let mut config = self.tls.config()?;
         config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
         // Outgoing TLS is set up only if a TLS option is given. The setup loads the operating system's certificate authorities,
@@ -55,9 +56,8 @@ impl SecurityOptions {
         if self.tls.has_tls() || self.dial.is_given() {
             config.dial = Some(self.dial.config()?);
         }
-        let mut security = Security::default();
-        security.tokens = self.logins.tokens(tokens)?;
-        Ok((ports.secure(&self.tls, config, port)?.ok_or_else(no_port)?, security))
+        let tokens = self.logins.tokens(tokens)?;
+        Ok((ports.secure(&self.tls, config, port)?.ok_or_else(no_port)?, tokens))
     }
 
     /// Sets the arguments of the units' processes. TLS, tokens or a connection limit could prevent those processes from
@@ -67,20 +67,21 @@ impl SecurityOptions {
     ///
     /// # Errors
     /// Fails with exit status 3 if the directory cannot be created.
-    pub fn prepare_units(
+    pub(crate) fn prepare_units(
         &self,
         ports: &Ports,
-        security: &mut Security,
+        member: &mut MemberConfig,
     ) -> Result<Option<TemporaryFolder>, ExitError> {
         let is_restricted =
-            self.tls.has_tls() || self.tls.max_connections_per_address > 0 || !security.tokens.is_empty();
+            self.tls.has_tls() || self.tls.max_connections_per_address > 0 || !member.waves.tokens.is_empty();
         let folder = is_restricted.then(|| TemporaryFolder::new("ringwise-waves-", 0o700)).transpose()?;
-        security.socket_directory = folder.as_ref().map(|folder| folder.path().to_string_lossy().into());
+        let path = folder.as_ref().map(|folder| folder.path().to_string_lossy());
+        member.socket_directory = path.as_deref().map(|path| SocketDirectory(path.into()));
         let mut words = self.tls_arguments();
-        words.extend(security.socket_directory.iter().map(|path| format!("--socket-directory={path}")));
-        words.extend(security.tls_port.map(|port| format!("--tls-port={port}")));
+        words.extend(path.map(|path| format!("--socket-directory={path}")));
+        words.extend(member.waves.tls_port.map(|port| format!("--tls-port={port}")));
         words.extend(ports.requires_tls().then(|| "--requires-tls".to_owned()));
-        security.unit_arguments = words.into_iter().map(Into::into).chain(self.logins.arguments()).collect();
+        member.unit_arguments.extend(words.into_iter().map(Into::into).chain(self.logins.arguments()));
         Ok(folder)
     }
 
@@ -100,30 +101,31 @@ impl SecurityOptions {
 }
 
 impl UnitOptions {
-    /// Like [`SecurityOptions::apply`], in the process of a unit.
+    /// Like [`SecurityOptions::apply`], in the process of a unit. Completes `member` with these options.
     ///
     /// # Errors
     /// Fails with exit status 2 if a file has become unusable.
-    pub fn apply(&self, ports: &mut Ports, tokens: &[Box<str>]) -> Result<Security, ExitError> {
+    pub(crate) fn apply(&self, ports: &mut Ports, member: &mut MemberConfig) -> Result<(), ExitError> {
         // The `port` argument determines whether the unit's own port accepts plain connections. `None` stands for `--port none`, so the
         // unit requires TLS. `Some` means that there is a plain main port, so the unit accepts plain connections too. The number 0 is only
         // a placeholder, because a unit does not bind the main port.
-        let (_, mut security) = self.security.apply(ports, (!self.requires_tls).then_some(0), tokens)?;
-        security.tls_port = self.security.tls.tls_port;
-        security.socket_directory = self.socket_directory.as_deref().map(Into::into);
-        Ok(security)
+        let port = (!self.requires_tls).then_some(0);
+        (_, member.waves.tokens) = self.security.apply(ports, port, &member.full_tokens)?;
+        member.waves.tls_port = self.security.tls.tls_port;
+        member.socket_directory = self.socket_directory.as_deref().map(|path| SocketDirectory(path.into()));
+        Ok(())
     }
 }
 
-/// If process `member` has a Unix socket, makes the listener at `at` accept connections from that socket too.
+/// If this process has a Unix socket, makes the listener at `at` accept connections from that socket too.
 ///
 /// # Errors
 /// Fails with exit status 4 if the socket cannot be created.
-pub fn listen_privately(
+pub(crate) fn listen_privately(
     addresses: &ListenAddresses,
-    security: &Security,
-    member: u16,
+    member: &MemberConfig,
     at: SocketAddr,
 ) -> Result<(), ExitError> {
-    security.socket_of(member).map_or(Ok(()), |path| addresses.reserve_unix(&path, None, at))
+    let Some(directory) = &member.socket_directory else { return Ok(()) };
+    addresses.reserve_unix(&directory.socket_of(member.member), None, at)
 }

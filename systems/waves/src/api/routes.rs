@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use serde_json::json;
-use web::{Asset, BodyRule, HttpConfig, HttpServer, Route, Tokens};
+use web::{Asset, BodyRule, HttpConfig, HttpServer, Route};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
@@ -65,7 +65,7 @@ pub(super) fn server(config: &Config) -> HttpServer<Endpoint> {
         Route::get("/echo_ws", Endpoint::BroadcastEcho),
         Route::get("/finn_ws", Endpoint::Finn),
         Route::get("/imbalance", Endpoint::Imbalance).read_only(),
-        // An alias for compatibility with existing clients.
+        // The path of the original protocol.
         Route::get("/avg-disbalance", Endpoint::Imbalance).read_only(),
         Route::socket("/ws", Endpoint::Socket),
         Route::get("/specs", Endpoint::Specs).read_only(),
@@ -88,7 +88,7 @@ pub(super) fn server(config: &Config) -> HttpServer<Endpoint> {
         Route::post("/topology", Endpoint::Topology).body(BodyRule::Whole(TOPOLOGY_BYTES_MAX)),
     ];
     let mut server = HttpServer::new(http, routes);
-    server.guard(Tokens::new(config.tokens.clone()), |_| false);
+    server.guard(config.tokens.clone(), |_| false);
     server
 }
 

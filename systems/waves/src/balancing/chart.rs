@@ -33,7 +33,7 @@ pub fn svg(title: &str, runs: &[BalancerRun]) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\">\
          <title>{0}</title><style>{STYLE}</style><rect class=\"p\" width=\"{WIDTH}\" height=\"{HEIGHT}\"/>\
          <text class=\"t\" x=\"{LEFT}\" y=\"24\">{0}</text>",
-        escaped(title)
+        html_escape::encode_quoted_attribute(title)
     );
     axes.draw(&mut text);
     let mut taken: Vec<f64> = Vec::new();
@@ -116,10 +116,6 @@ fn line(
         x + 28.0,
         run.balancer.name()
     );
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 #[cfg(test)]

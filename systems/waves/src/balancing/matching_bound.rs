@@ -13,7 +13,7 @@ use core::fmt;
 use machine::Seed;
 
 /// The bound on the difference in tasks between the most and the least loaded unit.
-pub const DISCREPANCY_MAX: u32 = 3;
+pub(crate) const DISCREPANCY_MAX: u32 = 3;
 
 /// The target discrepancy for divisible tasks.
 const FRACTIONAL_MAX: f64 = 1.0;

@@ -4,7 +4,7 @@
 //! Messages wait in a bounded queue until the connection is open. Messages in transit are lost if a connection ends,
 //! but all processes run on one machine, where a connection does not end while both of its processes are alive.
 
-use crate::config::Security;
+use super::{MemberConfig, SocketDirectory};
 use crate::message::Cx;
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Rng};
@@ -66,17 +66,17 @@ pub(super) struct Connections {
     nonces: Rng,
     /// The bearer token, if the network requires one.
     token: Option<Box<str>>,
-    pub(super) security: Security,
+    socket_directory: Option<SocketDirectory>,
 }
 
 impl Connections {
-    pub(super) fn new(nonces: Rng, token: Option<Box<str>>) -> Self {
+    pub(super) fn new(nonces: Rng, config: &MemberConfig) -> Self {
         Self {
             by_member: BTreeMap::new(),
             members: BTreeMap::new(),
             nonces,
-            token,
-            security: Security::default(),
+            token: config.full_tokens.first().cloned(),
+            socket_directory: config.socket_directory.clone(),
         }
     }
 
@@ -114,7 +114,10 @@ impl Connections {
     fn dial(&mut self, member: u16, cx: &mut impl Context) {
         let Some(connection) = self.by_member.get_mut(&member) else { return };
         connection.redial_at = None;
-        let to = self.security.socket_of(member).map_or(Address::Ip(connection.to), Address::Unix);
+        let to = match &self.socket_directory {
+            Some(directory) => Address::Unix(directory.socket_of(member)),
+            None => Address::Ip(connection.to),
+        };
         let by = cx.now() + DIAL_TIMEOUT;
         let conn = cx.dial(Dial { to, from: None, tls: None, by });
         let nonce = u128::from(self.nonces.next_u64()) << 64 | u128::from(self.nonces.next_u64());

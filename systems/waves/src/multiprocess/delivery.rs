@@ -4,7 +4,7 @@
 use super::connections::Frame;
 use super::packet::Packet;
 use super::pending_replies::Reply;
-use super::{MemberService, REDIAL};
+use super::{MemberProcess, REDIAL};
 use crate::api::MemberMessage;
 use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, send_refusal};
 use crate::topology::UnitId;
@@ -25,7 +25,7 @@ pub(super) enum Delivery {
     From(u16, Packet),
 }
 
-impl<M> MemberService<M> {
+impl MemberProcess {
     /// Delivers messages until no more are triggered.
     pub(super) fn deliver(&mut self, mut deliveries: Deliveries, cx: &mut impl Cx) {
         loop {
@@ -150,10 +150,10 @@ impl<M> MemberService<M> {
         match change {
             ArchivedNetworkChange::Kill(unit) if *unit == own.0 => self.remove_unit(own, deliveries, cx),
             ArchivedNetworkChange::Revive(unit) if *unit == own.0 => {
-                self.processes.start(own, &self.config.program, true, cx);
+                self.processes.start(own, &self.config, true, cx);
             }
             ArchivedNetworkChange::Add { .. } if is_last => {
-                self.processes.start(own, &self.config.program, true, cx);
+                self.processes.start(own, &self.config, true, cx);
             }
             _ => return false,
         }

@@ -1,5 +1,6 @@
 //! Starts and stops the units' processes, and forwards their logs.
 
+use super::MemberConfig;
 use crate::topology::UnitId;
 use machine::{ChildId, Command, ConnId, Context, Input, PipeKind, Signal};
 use std::collections::BTreeMap;
@@ -13,15 +14,19 @@ pub(super) struct Processes {
     pub(super) units: BTreeMap<ChildId, (UnitId, bool)>,
     /// The incomplete last line of each process's standard error.
     pub(super) logs: BTreeMap<ConnId, (UnitId, Vec<u8>)>,
-    /// The command-line arguments that each process gets after the subcommand `unit`.
-    pub(super) arguments: Vec<Box<str>>,
 }
 
 impl Processes {
-    pub(super) fn start(&mut self, unit: UnitId, program: &str, is_late: bool, cx: &mut impl Context) {
+    pub(super) fn start(
+        &mut self,
+        unit: UnitId,
+        config: &MemberConfig,
+        is_late: bool,
+        cx: &mut impl Context,
+    ) {
         let command = Command {
-            program: program.into(),
-            args: ["unit".into()].into_iter().chain(self.arguments.iter().cloned()).collect(),
+            program: config.program.clone(),
+            args: ["unit".into()].into_iter().chain(config.unit_arguments.iter().cloned()).collect(),
             pipes: vec![PipeKind::Input, PipeKind::Error],
             ..Command::default()
         };

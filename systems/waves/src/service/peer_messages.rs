@@ -1,7 +1,7 @@
 //! Passes each message from a core, including this one, to its handler, and sends the reply if the message is a
 //! request.
 
-use super::WavesService;
+use super::Waves;
 use super::coordinator::{CONFIRMATION_TIMEOUT, Unconfirmed};
 use super::waves::proceed;
 use crate::message::{ArchivedMessage, Cx, Message, Recipient, ReplyTo, TaskMove, send_done, send_refusal};
@@ -14,7 +14,7 @@ use crate::wave::recording::{Recording, Step};
 use core::time::Duration;
 use machine::{CoreId, Instant, Peer};
 
-impl<C> WavesService<C> {
+impl Waves {
     pub(super) fn on_peer_message(
         &mut self,
         from: Peer,

@@ -6,7 +6,8 @@
 //! Each end of a link is a node's index, name or port. The numbers in one file are either all indices or all ports. They are read
 //! as indices if every number is a valid index, or if no number is a node's port. Otherwise they are read as ports.
 //!
-//! By default, a node has the name `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors include a line number.
+//! By default, a node has the name `unit-INDEX`, the port 8000 + INDEX, and one CPU. Any other key is an error, because a
+//! misspelt key would otherwise give a different network. Errors include a line number.
 
 mod position;
 
@@ -17,6 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum size of a topology file in bytes.
 pub const FILE_MAX: usize = 64 << 20;
+
+/// The JSON parser refuses objects and lists that are nested more deeply.
+const DEPTH_MAX: isize = 127;
+
+const GRAPH_KEYS: &[&str] = &["nodes", "links"];
+const NODE_KEYS: &[&str] = &["name", "port", "cpu"];
+/// The value of `load` is not used. The key is accepted so that the tree which `GET /echo` returns is a valid topology.
+const TREE_KEYS: &[&str] = &["name", "port", "cpu", "children", "load"];
 
 /// Why a file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,31 +65,36 @@ impl From<NetworkError> for FileError {
 /// # Errors
 /// Fails for any other encoding, because guessing could silently change names.
 pub fn decode(bytes: &[u8]) -> Result<String, FileError> {
-    let wrong = |message: &str| FileError::NotJson(message.to_owned());
-    let from_pair = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => {
-            return core::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
-                let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-                FileError::At(line, Box::new(wrong("invalid UTF-8; save the file as UTF-8")))
-            });
-        }
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    // UTF-16 without a byte order mark is decoded as UTF-8 with many NULs.
+    let is_undecodable = |letter| letter == '\0' || (has_errors && letter == char::REPLACEMENT_CHARACTER);
+    let Some(index) = text.lines().position(|line| line.contains(is_undecodable)) else {
+        return Ok(text.into_owned());
     };
-    let (pairs, rest) = bytes.as_chunks();
-    let text = char::decode_utf16(pairs.iter().copied().map(from_pair)).collect::<Result<String, _>>();
-    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| wrong("invalid UTF-16; save the file as UTF-8"))
+    let error = FileError::NotJson("invalid UTF-8; save the file as UTF-8".to_owned());
+    Err(FileError::At(index + 1, Box::new(error)))
 }
 
-/// Parses any JSON value, skipping the byte order mark that some editors write.
+/// Parses any JSON value in which no object repeats a key.
 pub(crate) fn parse(text: &str) -> Result<Value, FileError> {
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
-        let deep = if error.to_string().contains("recursion") {
-            "; the tree is too deep, so write it as a graph"
-        } else {
-            ""
-        };
-        FileError::NotJson(format!("{error}{deep}"))
+    let value = serde_json::from_str(text).map_err(|error| {
+        let advice = if is_too_deep(text) { "; the tree is too deep, so write it as a graph" } else { "" };
+        FileError::NotJson(format!("{error}{advice}"))
+    })?;
+    match position::repeated_key(text) {
+        None => Ok(value),
+        Some((line, key)) => {
+            Err(FileError::At(line, Box::new(invalid(&format!("the key {key} is given twice")))))
+        }
+    }
+}
+
+/// Returns whether brackets are nested more deeply than [`DEPTH_MAX`]. Brackets in strings count too, which is precise enough for advice.
+fn is_too_deep(text: &str) -> bool {
+    let mut depth = 0;
+    text.bytes().any(|byte| {
+        depth += isize::from(b"[{".contains(&byte)) - isize::from(b"]}".contains(&byte));
+        depth > DEPTH_MAX
     })
 }
 
@@ -93,27 +107,39 @@ pub fn read(text: &str) -> Result<Network, FileError> {
     let Value::Object(object) = &value else {
         return Err(FileError::InvalidValue("the topology must be a JSON object".into()));
     };
-    // All keys have defaults, so without this check an unrelated file such as `config.json` would parse as one unit.
-    let is_tree = ["name", "port", "cpu", "children"].iter().any(|key| object.contains_key(*key));
-    let network = match object.get("nodes") {
-        Some(_) if object.contains_key("edges") && !object.contains_key("links") => {
-            Err((vec![Part::Key("edges")], invalid(r#"edges are called "links" here"#)))
+    let has_any = |keys: &[&str]| keys.iter().any(|key| object.contains_key(*key));
+    let network = match object.keys().next() {
+        _ if has_any(GRAPH_KEYS) => graph(object),
+        Some(key) if !has_any(TREE_KEYS) => {
+            let forms = r#"a topology has "nodes" and "links", or "name" and "children""#;
+            Err((vec![Part::Key(key)], invalid(&format!("unknown key {key:?}: {forms}"))))
         }
-        Some(nodes) => graph(nodes, object.get("links")),
-        None if is_tree || object.is_empty() => tree(object),
-        None => Err((Vec::new(), invalid(r#"a topology has "nodes" and "links", or "name" and "children""#))),
+        _ => tree(object),
     };
     network.map_err(|(path, error)| FileError::At(position::line(text, &path), Box::new(error)))
 }
 
 /// The JSON path of an invalid value, and its error.
-type LocatedError = (Vec<Part>, FileError);
+type LocatedError<'a> = (Vec<Part<'a>>, FileError);
+
+/// Fails if `object` has a key that is not in `known`. `what` describes the object, and `path` returns its JSON path.
+fn check_keys<'a>(
+    object: &'a Map<String, Value>,
+    known: &[&str],
+    what: &str,
+    path: impl FnOnce() -> Vec<Part<'a>>,
+) -> Result<(), LocatedError<'a>> {
+    let Some(key) = object.keys().find(|key| !known.contains(&key.as_str())) else { return Ok(()) };
+    let mut path = path();
+    path.push(Part::Key(key));
+    Err((path, invalid(&format!("unknown key {key:?}: the keys of {what} are {}", known.join(", ")))))
+}
 
 fn invalid(what: &str) -> FileError {
     FileError::InvalidValue(what.to_owned())
 }
 
-fn tree(root: &Map<String, Value>) -> Result<Network, LocatedError> {
+fn tree(root: &Map<String, Value>) -> Result<Network, LocatedError<'_>> {
     let mut units = Vec::new();
     // The parent of each unit, and the unit's position among that parent's children.
     let mut parents: Vec<Option<(usize, usize)>> = Vec::new();
@@ -123,6 +149,7 @@ fn tree(root: &Map<String, Value>) -> Result<Network, LocatedError> {
         let index = units.len();
         parents.push(parent);
         let at = |error: FileError| (path(&parents, index), error);
+        check_keys(node, TREE_KEYS, "a unit in a tree", || path(&parents, index))?;
         units.push(spec(node, index).map_err(at)?);
         if units.len() > UNITS_MAX {
             return Err(at(NetworkError::TooLarge.into()));
@@ -143,7 +170,7 @@ fn tree(root: &Map<String, Value>) -> Result<Network, LocatedError> {
 }
 
 /// Returns the JSON path from the root to a unit.
-fn path(parents: &[Option<(usize, usize)>], mut unit: usize) -> Vec<Part> {
+fn path(parents: &[Option<(usize, usize)>], mut unit: usize) -> Vec<Part<'static>> {
     let mut path = Vec::new();
     while let Some((parent, position)) = parents[unit] {
         path.extend([Part::Index(position), Part::Key("children")]);
@@ -153,18 +180,24 @@ fn path(parents: &[Option<(usize, usize)>], mut unit: usize) -> Vec<Part> {
     path
 }
 
-fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, LocatedError> {
+fn graph(root: &Map<String, Value>) -> Result<Network, LocatedError<'_>> {
+    check_keys(root, GRAPH_KEYS, "a graph", Vec::new)?;
     let node_at = |index: usize| vec![Part::Key("nodes"), Part::Index(index)];
     let link_at = |index: usize| vec![Part::Key("links"), Part::Index(index)];
-    let nodes =
-        nodes.as_array().ok_or_else(|| (vec![Part::Key("nodes")], invalid("nodes must be a list")))?;
+    let nodes = root
+        .get("nodes")
+        .and_then(Value::as_array)
+        .ok_or_else(|| (vec![Part::Key("nodes")], invalid("nodes must be a list")))?;
     if nodes.len() > UNITS_MAX {
         return Err((vec![Part::Key("nodes")], NetworkError::TooLarge.into()));
     }
     let mut units = Vec::with_capacity(nodes.len());
     for (index, node) in nodes.iter().enumerate() {
         let unit = match node {
-            Value::Object(node) => spec(node, index),
+            Value::Object(node) => {
+                check_keys(node, NODE_KEYS, "a node", || node_at(index))?;
+                spec(node, index)
+            }
             Value::String(name) => {
                 spec(&Map::new(), index).map(|unit| UnitSpec { name: name.clone(), ..unit })
             }
@@ -173,7 +206,7 @@ fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, LocatedError> 
         units.push(unit.map_err(|error| (node_at(index), error))?);
     }
     let none = Vec::new();
-    let links = match links {
+    let links = match root.get("links") {
         None => &none,
         Some(links) => {
             links.as_array().ok_or_else(|| (vec![Part::Key("links")], invalid("links must be a list")))?
@@ -181,8 +214,10 @@ fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, LocatedError> 
     };
     let mut pairs: Vec<[&Value; 2]> = Vec::with_capacity(links.len());
     for (index, link) in links.iter().enumerate() {
-        let pair = link.as_array().and_then(|pair| Some([pair.first()?, pair.get(1)?]));
-        pairs.push(pair.ok_or_else(|| (link_at(index), invalid("a link must be a pair [a, b]")))?);
+        let Some([a, b]) = link.as_array().map(Vec::as_slice) else {
+            return Err((link_at(index), invalid(&format!("a link must be a pair [a, b], not {link}"))));
+        };
+        pairs.push([a, b]);
     }
     let numbers: Vec<u64> = pairs.iter().flatten().filter_map(|end| end.as_u64()).collect();
     let ports: BTreeSet<u64> = units.iter().map(|unit| unit.port.into()).collect();
@@ -312,7 +347,7 @@ mod tests {
         );
         check("{\"nodes\":[\"a\",\n{\"port\":8000}]}", "line 2: two units have port 8000");
         check(
-            "\u{feff}{\"nodes\":[\"a\",\"b\",\"a\"],\n\"links\":[[\"a\",\"b\"]]}",
+            "{\"nodes\":[\"a\",\"b\",\"a\"],\n\"links\":[[\"a\",\"b\"]]}",
             "line 2: a link ends at \"a\", which matches more than one node",
         );
         check(
@@ -325,13 +360,36 @@ mod tests {
     }
 
     #[test]
-    fn unrelated_json_is_rejected() {
-        let error = |text: &str| read(text).unwrap_err().to_string();
-        assert!(error(r#"{"max_cpu":75,"task_time":10}"#).contains(r#"has "nodes" and "links""#));
-        assert_eq!(
-            error("{\"nodes\":[\"a\",\"b\"],\n\"edges\":[[0,1]]}"),
-            r#"line 2: edges are called "links" here"#
+    fn unknown_or_repeated_keys_and_extra_link_ends_are_errors() {
+        #[track_caller]
+        fn check(text: &str, expected: &str) {
+            let error = read(&text.replace('\'', "\"")).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{error}");
+        }
+        check("{'max_cpu':75}", r#"line 1: unknown key "max_cpu": a topology has "nodes" and "links""#);
+        check(
+            "{'nodes':['a'],\n'edges':[]}",
+            r#"line 2: unknown key "edges": the keys of a graph are nodes, links"#,
         );
+        check("{'links':[],\n'Nodes':['a']}", r#"line 2: unknown key "Nodes""#);
+        check("{'nodes':['a',{'name':'b',\n'cpus':8}]}", r#"line 2: unknown key "cpus""#);
+        check("{'nodes':[{'children':[]}]}", r#"line 1: unknown key "children""#);
+        check("{'name':'a',\n'childs':[]}", r#"line 2: unknown key "childs""#);
+        check("{'children':[{},\n{'children':[\n{'Port':9}]}]}", r#"line 3: unknown key "Port""#);
+        check(
+            "{'name':'name','children':[{'name':'{'}],\n'name' :'b'}",
+            r#"line 2: the key "name" is given twice"#,
+        );
+        check("{'links':[]}", "line 1: nodes must be a list");
+        check(
+            "{'nodes':['a','b','c'],'links':[\n[0,1,2]]}",
+            "line 2: a link must be a pair [a, b], not [0,1,2]",
+        );
+    }
+
+    #[test]
+    fn the_result_of_an_echo_is_a_topology() {
+        assert_eq!(read(&TREE.replace(r#""cpu""#, r#""load":1,"cpu""#)).unwrap(), read(TREE).unwrap());
     }
 
     #[test]
@@ -343,6 +401,7 @@ mod tests {
             assert_eq!(read(&decode(bytes).unwrap()).unwrap().units()[0].name, "Zürich 🌊");
         }
         assert!(decode(&little[..little.len() - 1]).is_err());
+        assert!(decode(&little[2..]).unwrap_err().to_string().starts_with("line 1: invalid UTF-8"));
         let latin = decode(b"{\n\"name\":\"Z\xfcrich\"}").unwrap_err();
         assert_eq!(latin.to_string(), "line 2: invalid UTF-8; save the file as UTF-8");
     }

@@ -32,7 +32,7 @@ pub struct Location {
 
 /// A unit's role in a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LinkRole {
+pub(crate) enum LinkRole {
     /// The unit is the neighbour's parent.
     Parent,
     /// The unit is the neighbour's child.

@@ -153,7 +153,7 @@ impl ArchivedMessageBatch {
 
 /// The messages that one event causes: a batch for each core.
 #[derive(Debug, Default)]
-pub struct OutgoingMessages {
+pub(crate) struct OutgoingMessages {
     batches: Vec<MessageBatch>,
 }
 
@@ -163,18 +163,18 @@ const CAPACITY_MAX: usize = 256;
 impl OutgoingMessages {
     /// Creates an empty batch for each of `cores` cores.
     #[must_use]
-    pub fn new(cores: u16) -> Self {
+    pub(crate) fn new(cores: u16) -> Self {
         Self { batches: (0..cores).map(|_| MessageBatch::default()).collect() }
     }
 
     /// Adds a message to the batch for `core`.
     #[inline]
-    pub fn add(&mut self, core: CoreId, message: WaveMessage, words: &[Word]) {
+    pub(crate) fn add(&mut self, core: CoreId, message: WaveMessage, words: &[Word]) {
         self.batches[core.index()].add(message, words);
     }
 
     /// Takes every batch that is not empty.
-    pub fn take(&mut self, mut each: impl FnMut(CoreId, MessageBatch)) {
+    pub(crate) fn take(&mut self, mut each: impl FnMut(CoreId, MessageBatch)) {
         for (core, batch) in self.batches.iter_mut().enumerate() {
             if !batch.messages.is_empty() {
                 let capacity = batch.messages.capacity().min(CAPACITY_MAX);

@@ -8,11 +8,10 @@ use crate::test_network::{ObservedWave, TestNetwork};
 use machine::Seed;
 use sim::for_seeds;
 use std::collections::BTreeSet;
-use waves::topology::generator::Family;
-use waves::topology::{Network, UnitId, plain_units};
-use waves::wave::message::{MessageKind, WaveMessage};
-use waves::wave::monitor::{Verdict, messages_max};
-use waves::wave::{Algorithm, Decision, Purpose, Reading, WaveId};
+use waves::{
+    Algorithm, Decision, Family, MessageKind, Network, Purpose, Reading, UnitId, Verdict, WaveId,
+    WaveMessage, messages_max, plain_units,
+};
 
 const SEEDS: u64 = 1000;
 

@@ -6,8 +6,7 @@ use sim::{Client, Faults, Setup, Simulation, for_seeds};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use waves::topology::{Network, plain_units};
-use waves::{Config, Waves};
+use waves::{Config, Network, Waves, plain_units};
 
 /// Creates a line of three units on three to five cores, and connects `count` clients.
 fn network(seed: u64, count: usize) -> (Simulation<Waves>, Vec<Client>) {

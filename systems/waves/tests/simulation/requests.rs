@@ -9,8 +9,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use waves::topology::{Network, plain_units};
-use waves::{Config, Waves};
+use waves::{Config, Network, Waves, plain_units};
 
 const LINE: &[(u32, u32)] = &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 5)];
 const RING: &[(u32, u32)] = &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (5, 0)];

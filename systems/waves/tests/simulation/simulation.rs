@@ -5,10 +5,7 @@ use machine::{NodeId, Seed};
 use sim::{BrokenGuarantees, Client, Faults, Setup, Simulation, for_seeds};
 use std::sync::Arc;
 use std::time::Duration;
-use waves::balancing::Balancer;
-use waves::topology::generator::Family;
-use waves::topology::{Network, plain_units};
-use waves::{Config, Waves};
+use waves::{Balancer, Config, Family, Network, Waves, plain_units};
 
 const SEEDS: u64 = 100;
 pub(crate) const NODE: NodeId = NodeId(0);

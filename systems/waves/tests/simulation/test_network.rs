@@ -10,14 +10,11 @@ use machine::{CoreId, Instant, NodeId, Rng, Seed, ShardInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use waves::topology::partition::{ComponentSize, Location, Partition, Placement};
-use waves::topology::{Network, UnitId};
-use waves::wave::algorithm::{UnitState, WaveEvent};
-use waves::wave::counts::WaveCounts;
-use waves::wave::message::{MessageKind, WaveMessage, Word};
-use waves::wave::monitor::{Verdicts, evaluate};
-use waves::wave::running::{CoreState, RunningWaves};
-use waves::wave::{Algorithm, Decision, Purpose, WaveId, WaveInfo, WaveLimits};
+use waves::{
+    Algorithm, ComponentSize, CoreState, Decision, Location, MessageKind, Network, Partition, Placement,
+    Purpose, RunningWaves, UnitId, UnitState, Verdicts, WaveCounts, WaveEvent, WaveId, WaveInfo, WaveLimits,
+    WaveMessage, Word, evaluate,
+};
 
 pub(crate) struct Core {
     partition: Arc<Partition>,

@@ -5,8 +5,7 @@ use machine::NodeId;
 use sim::transcript::{Transcript, run_world};
 use sim::{Faults, Setup, Simulation, for_seeds};
 use std::sync::Arc;
-use waves::topology::{Network, plain_units};
-use waves::{Config, Waves};
+use waves::{Config, Network, Waves, plain_units};
 
 #[test]
 fn balancer() {

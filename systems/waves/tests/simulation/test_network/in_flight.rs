@@ -5,7 +5,7 @@
 
 use machine::CoreId;
 use std::collections::BTreeMap;
-use waves::wave::message::{MessageKind, WaveMessage, Word};
+use waves::{MessageKind, WaveMessage, Word};
 
 /// A message on its way to a core.
 #[derive(Clone)]
