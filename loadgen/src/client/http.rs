@@ -162,6 +162,7 @@ impl HttpResponses {
 mod tests {
     use super::*;
     use crate::plan::{Protocol, RunPlan};
+    use std::assert_matches;
 
     fn responses() -> HttpResponses {
         let plan = RunPlan::from_command_line("http://127.0.0.1:1/ --body x --expect-body ok!").unwrap();
@@ -175,7 +176,7 @@ mod tests {
             for cut in 0..bytes.len() {
                 let mut responses = responses();
                 let first = responses.next(&bytes[..cut]);
-                assert!(matches!(first, Outcome::Partial { need } if need > cut), "{cut}");
+                assert_matches!(first, Outcome::Partial { need } if need > cut, "{cut}");
                 let read = responses.take_read();
                 let more = [&bytes[read..], b"HTTP/1.1 200"].concat();
                 let whole = Outcome::Done { value: expected, used: bytes.len() - read };
@@ -222,16 +223,16 @@ mod tests {
     #[test]
     fn closing_the_connection_ends_a_body_without_a_content_length() {
         let mut cut = responses();
-        assert!(matches!(cut.next(b"HTTP/1.1 200 OK\r\n\r\nuntil"), Outcome::Partial { .. }));
+        assert_matches!(cut.next(b"HTTP/1.1 200 OK\r\n\r\nuntil"), Outcome::Partial { .. });
         assert_eq!(cut.take_read(), 24);
-        assert!(matches!(cut.next(b" ok!"), Outcome::Partial { .. }));
+        assert_matches!(cut.next(b" ok!"), Outcome::Partial { .. });
         assert_eq!((cut.end(), cut.is_last), (Some(Reply::Expected(200)), true));
         assert_eq!(cut.end(), None);
         let mut short = responses();
-        assert!(matches!(
+        assert_matches!(
             short.next(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok!"),
             Outcome::Partial { .. }
-        ));
+        );
         assert_eq!(short.end(), None, "a body shorter than its Content-Length should not be accepted");
     }
 
@@ -245,7 +246,7 @@ mod tests {
         ] {
             let mut responses = responses();
             let whole = responses.next(format!("{head}Content-Length: 0\r\n\r\n").as_bytes());
-            assert!(matches!(whole, Outcome::Done { .. }));
+            assert_matches!(whole, Outcome::Done { .. });
             assert_eq!(responses.is_last, expected, "{head}");
         }
     }

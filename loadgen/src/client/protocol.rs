@@ -100,13 +100,14 @@ fn without_reason<T, F>(outcome: Outcome<T, F>) -> Outcome<T, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn both_protocols_give_the_same_replies_at_every_split_point() {
         let check = |protocol: &Protocol, bytes: &[u8], expected: Reply<'_>| {
             for cut in 0..bytes.len() {
                 let mut reader = ReplyReader::new(protocol);
-                assert!(matches!(reader.next(&bytes[..cut]), Outcome::Partial { .. }), "{cut}");
+                assert_matches!(reader.next(&bytes[..cut]), Outcome::Partial { .. }, "{cut}");
                 assert_eq!(reader.next(bytes), Outcome::Done { value: expected, used: bytes.len() });
             }
         };

@@ -31,7 +31,7 @@ use super::key_scan::KeyScan;
 use super::map_queries::MapQueries;
 use super::message::{ArchivedMessage, Message};
 use super::request::{Purpose, Reply, Request};
-use crate::measurement::{Arrivals, CommandStatistics, ErrorKind, History, StallDetector, Statistics, TICK};
+use crate::measurement::{CommandStatistics, ErrorKind, History, StallDetector, Statistics, TICK};
 use crate::options::without_arguments;
 use crate::plan::{CoreRange, Load, MeasurementWindow, Operations, Pacing, Stage, StageBarrier};
 use machine::{
@@ -149,7 +149,6 @@ impl Service for Client {
             give_up_at: None,
             result: Statistics {
                 connections,
-                arrived: Some(Arrivals::default()),
                 history: load.record_history.then(|| History::new(core)),
                 commands: CommandStatistics::new(load.redis.as_ref().map_or(0, |redis| redis.names().len())),
                 ..Statistics::default()

@@ -19,7 +19,7 @@ pub(super) fn check(file: &Path) -> Result<u8, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
     // Do not use `read_text`, because a history can be much larger than that function's size limit.
     let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
-    let text = decode_text(bytes).map_err(wrong)?;
+    let text = decode_text(&bytes).map_err(wrong)?;
     if text.starts_with(TRANSACTIONS_HEAD) {
         let findings = check_transactions(&read_transactions(&text).map_err(wrong)?);
         println!("{}", findings_text(&findings));

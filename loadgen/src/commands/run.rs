@@ -6,7 +6,7 @@ use crate::measurement::{
     CounterReading, Environment, ErrorCounts, Statistics, listen_for_events, parse_events, relative_to_start,
     write_history,
 };
-use crate::options::text_file::read_text;
+use crate::options::text_file::read_text_with_comments;
 use crate::options::{EventSource, redacted};
 use crate::plan::{RunPlan, STATUS_UNREACHABLE, operations_hash};
 use crate::report::{Report, events_csv, run_json, text_table, warn, write_results};
@@ -64,11 +64,6 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
         true => run_locally(&plan, None)?,
         false => run_on_agents(&plan)?,
     };
-    if cores.iter().any(|core| core.arrived.is_none() && core.answered > 0) {
-        eprintln!(
-            "WARNING: an older agent counts replies after the end of the run, so the rate may be too high"
-        );
-    }
     let hash = operations_hash(&plan.load, cores.len() as u16);
     let only_scripts = plan.counts_script_calls();
     let written =
@@ -96,7 +91,7 @@ pub(super) fn write_files(report: &Report) -> Result<(), ExitError> {
     let events = match &args.events {
         Some(EventSource::File(file)) => {
             let wrong = |why: String| ExitError::misuse(format!("--events {}: {why}", file.display()));
-            let text = read_text(file).map_err(wrong)?;
+            let text = read_text_with_comments(file).map_err(wrong)?;
             Some(parse_events(&text).map_err(wrong)?)
         }
         Some(EventSource::Udp(_)) => Some(report.events.clone()),

@@ -150,7 +150,7 @@ fn falls_behind(report: &Report, excused: f64) -> bool {
     // The number of requests in flight varies by about its square root, at both ends of the trial.
     let noise = 1.0 + 3.0 * (rate.per_second() * delay).sqrt();
     let expected = statistics.answered as f64 * (1.0 - BACKLOG_GROWTH_MAX) - rate.per_second() * silence;
-    (statistics.arrivals().replies as f64) < expected - noise
+    (statistics.arrived.replies as f64) < expected - noise
 }
 
 /// If a lower rate is unlikely to repair this trial, returns the number of such trials after which the search stops, and the reason.
@@ -221,7 +221,7 @@ mod tests {
         ] {
             let plan = RunPlan::from_command_line(&format!("http://127.0.0.1:1/ -r 1k -d 10s -w {warm_up}s"))
                 .unwrap();
-            let arrived = Some(Arrivals { replies, bytes: 0 });
+            let arrived = Arrivals { replies, bytes: 0 };
             let mut statistics =
                 Statistics { arrived, measured: plan.load.duration, ..Statistics::default() };
             let times = RequestTimes {

@@ -10,6 +10,7 @@
 //! seconds. It therefore has a resolution of one second. The recovery time cannot be determined for an event in the first three seconds of
 //! the run, because there is no baseline yet.
 
+use crate::options::text_file::check_decoded;
 use reactor::ExitError;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -69,13 +70,14 @@ fn receive(socket: &UdpSocket, stopped: &AtomicBool, print: fn(&str)) -> Vec<Eve
 }
 
 pub(crate) fn parse_events(text: &str) -> Result<Vec<Event>, String> {
-    let parse = |line: &str| {
+    let parse = |(line, number): (&str, usize)| {
+        check_decoded(line, number)?;
         let wrong = || format!("{line:?} is not a valid event: write 12.5,node 2 killed");
         let (at, description) = line.split_once(',').ok_or_else(wrong)?;
         let at = at.trim().parse::<f64>().ok().filter(|at| at.is_finite() && *at >= 0.0).ok_or_else(wrong)?;
         Ok(Event { at, description: description.trim().to_owned() })
     };
-    let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'));
+    let lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty() && !line.starts_with('#'));
     let events: Vec<Event> = lines.take(EVENTS_MAX + 1).map(parse).collect::<Result<_, String>>()?;
     match events.len() > EVENTS_MAX {
         true => Err(format!("there are more than {EVENTS_MAX} events")),
@@ -130,6 +132,12 @@ pub(crate) fn recovery(event: &Event, events: &[Event], seconds: &[(u64, u64, u6
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_comments_may_have_undecodable_bytes() {
+        assert_eq!(parse_events("# f\u{fffd}r\n1,a\n").unwrap().len(), 1);
+        assert!(parse_events("# a\n1,f\u{fffd}r\n").unwrap_err().starts_with("line 2 is not valid UTF-8"));
+    }
 
     #[test]
     fn events_are_parsed() {

@@ -98,10 +98,8 @@ impl Latencies {
 /// like local ones.
 type Counts = Vec<(u64, u64)>;
 
-/// Older agents send a histogram of the generator delay at this index of their list of histograms. To keep the other indices compatible,
-/// serialization inserts an empty histogram here, and deserialization discards the histogram at this index. Older agents also do not send
-/// `undelayed`, so for their results deserialization uses a copy of `response` instead.
-const RELEASED_GENERATOR_DELAY: usize = 3;
+/// The agent protocol has an unused histogram at this index of its list. Serialization inserts an empty one, and deserialization discards it.
+const UNUSED_HISTOGRAM: usize = 3;
 
 impl Serialize for Latencies {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -110,7 +108,7 @@ impl Serialize for Latencies {
             values.map(|at| (at.value_iterated_to(), at.count_since_last_iteration())).collect()
         };
         let mut all = self.all().map(counts).to_vec();
-        all.insert(RELEASED_GENERATOR_DELAY, Counts::new());
+        all.insert(UNUSED_HISTOGRAM, Counts::new());
         all.serialize(serializer)
     }
 }
@@ -118,14 +116,10 @@ impl Serialize for Latencies {
 impl<'de> Deserialize<'de> for Latencies {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (mut latencies, mut all) = (Self::default(), Vec::<Counts>::deserialize(deserializer)?);
-        let count = latencies.all().len();
-        if all.len() < count {
+        if all.len() <= latencies.all().len() {
             return Err(serde::de::Error::invalid_length(all.len(), &"one histogram per kind of latency"));
         }
-        all.remove(RELEASED_GENERATOR_DELAY);
-        if all.len() < count {
-            all.push(all[1].clone());
-        }
+        all.remove(UNUSED_HISTOGRAM);
         for (histogram, counts) in latencies.all_mut().into_iter().zip(all) {
             counts.into_iter().for_each(|(value, count)| histogram.saturating_record_n(value, count));
         }

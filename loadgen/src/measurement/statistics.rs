@@ -35,17 +35,10 @@ pub(crate) struct Statistics {
     /// The number of requests sent, including unmeasured requests.
     pub(crate) written: u64,
     /// The number of bytes received, including replies to unmeasured requests.
-    #[serde(default)]
     pub(crate) received: u64,
-    /// The value of `received` at the first timer tick of the measurement, or `None` if the measurement ended before that
-    /// tick. Older coordinators need it.
-    #[serde(default)]
-    pub(crate) received_before: Option<u64>,
-    /// Older agents do not send this field, so read it with [`arrivals`](Self::arrivals).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) arrived: Option<Arrivals>,
+    /// The replies and bytes that arrived during the measurement.
+    pub(crate) arrived: Arrivals,
     /// The statuses of measured HTTP responses.
-    #[serde(default)]
     pub(crate) statuses: StatusCounts,
     /// Measured requests that succeeded, including misses that are not errors.
     pub(crate) answered: u64,
@@ -119,16 +112,9 @@ impl Statistics {
         }
     }
 
-    /// Returns the input that arrived during the measurement. For an older agent, this is an estimate that includes late replies.
-    pub(crate) fn arrivals(&self) -> Arrivals {
-        let bytes = self.received_before.map_or(0, |before| self.received.saturating_sub(before));
-        self.arrived.unwrap_or(Arrivals { replies: self.answered, bytes })
-    }
-
     /// Records the delay of a tick. `measured` is the time since the measurement began. The delay is capped at that time, so that a stall
     /// before the measurement does not count.
     pub(crate) fn record_tick(&mut self, delay: TickDelay, measured: Duration) {
-        self.received_before.get_or_insert(self.received);
         self.latencies.hiccup.saturating_record(delay.late.min(measured).as_micros() as u64);
         self.stalled += delay.stalled.min(measured);
     }
@@ -148,12 +134,11 @@ impl Statistics {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        let (sum, more) = (self.arrivals(), other.arrivals());
-        self.arrived = Some(Arrivals { replies: sum.replies + more.replies, bytes: sum.bytes + more.bytes });
+        self.arrived.replies += other.arrived.replies;
+        self.arrived.bytes += other.arrived.bytes;
         self.latencies.merge(&other.latencies);
         self.written += other.written;
         self.received += other.received;
-        self.received_before = self.received_before.zip(other.received_before).map(|(sum, more)| sum + more);
         self.statuses.merge(&other.statuses);
         self.commands.merge(other.commands);
         self.answered += other.answered;
@@ -229,12 +214,12 @@ mod tests {
     }
 
     #[test]
-    fn the_arrivals_of_an_older_agent_are_estimated() {
-        let arrived = Some(Arrivals { replies: 3, bytes: 30 });
-        let mut sum =
-            Statistics { answered: 5, received: 70, received_before: Some(20), ..Statistics::default() };
-        sum.merge(Statistics { answered: 9, arrived, ..Statistics::default() });
-        assert_eq!((sum.arrivals().replies, sum.arrivals().bytes), (8, 80));
+    fn arrivals_are_summed() {
+        let core =
+            |replies, bytes| Statistics { arrived: Arrivals { replies, bytes }, ..Statistics::default() };
+        let mut sum = core(5, 50);
+        sum.merge(core(3, 30));
+        assert_eq!((sum.arrived.replies, sum.arrived.bytes), (8, 80));
     }
 
     #[test]
@@ -274,8 +259,8 @@ mod tests {
         let mut json = serde_json::to_value(&sent).unwrap();
         let mut names: Vec<_> = json.as_object().unwrap().keys().cloned().collect();
         names.sort_unstable();
-        let expected = "answered connected cut_short errors errors_before first_refusal histograms loaded measured \
-                        misses offered places received received_before slices stalled started_us statuses written";
+        let expected = "answered arrived connected cut_short errors errors_before first_refusal histograms loaded measured \
+                        misses offered places received slices stalled started_us statuses written";
         assert_eq!(names.join(" "), expected);
         assert_eq!(json["slices"][0]["second"], 0);
         let read = Statistics::deserialize(&json).unwrap();
@@ -285,10 +270,9 @@ mod tests {
         assert_eq!((read.answered, read.errors.of(ErrorKind::Timeout)), (4, 3));
         let facts = |of: &Statistics| (of.connections, of.connected, of.measured, of.offered, of.cut_short);
         assert_eq!(facts(&read), facts(&sent));
-        let mut earlier = json.clone();
-        earlier["histograms"].as_array_mut().unwrap().pop();
-        let read = Statistics::deserialize(&earlier).unwrap();
-        assert_eq!(read.latencies.undelayed, read.latencies.response);
+        let mut short = json.clone();
+        short["histograms"].as_array_mut().unwrap().pop();
+        assert!(Statistics::deserialize(&short).is_err());
         json["errors"] = serde_json::json!([1]);
         assert!(Statistics::deserialize(&json).is_err());
     }

@@ -32,11 +32,10 @@ pub(super) struct Second {
     /// Seconds since the start of the run, including the warm-up.
     second: u64,
     errors: u64,
-    /// The errors by kind. Older versions of `loadgen agent` do not send them.
+    /// The errors by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     kinds: BTreeMap<String, ErrorTally>,
     /// The number of entries in `response` that belong to failed requests.
-    #[serde(default)]
     failed: u64,
     /// Pairs of response time in µs and count, in ascending order.
     response: Vec<(u32, u32)>,

@@ -6,6 +6,7 @@ use super::help::HELP;
 use super::redaction::{Secrets, hidden, in_arguments, redacted};
 use clap::{CommandFactory as _, Parser as _};
 use reactor::ExitError;
+use std::borrow::Cow;
 use std::ffi::OsString;
 
 /// Parses the arguments of this process. Prints the help or a usage error and exits, if the arguments call for that.
@@ -81,12 +82,9 @@ fn shell_quoted(arguments: &[String]) -> String {
     arguments.iter().map(|argument| quoted(argument)).collect::<Vec<_>>().join(" ")
 }
 
-fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_=+,./:@%".contains(c);
-    match !text.is_empty() && text.chars().all(plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
+fn quoted(text: &str) -> Cow<'_, str> {
+    // A value in a scenario file can contain a NUL.
+    shlex::Quoter::new().allow_nul(true).quote(text).expect("quoting fails only for a forbidden NUL")
 }
 
 /// Joins the arguments into a line for a shell script. The script takes the credentials from the variables `LOADGEN_SECRET_1`,
@@ -135,6 +133,6 @@ mod tests {
     #[test]
     fn arguments_are_quoted_for_the_shell() {
         let arguments = ["run", "a b", "it's", ""].map(String::from);
-        assert_eq!(shell_quoted(&arguments), r"run 'a b' 'it'\''s' ''");
+        assert_eq!(shell_quoted(&arguments), r#"run 'a b' "it's" ''"#);
     }
 }

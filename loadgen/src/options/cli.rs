@@ -188,7 +188,7 @@ pub(crate) struct RunArgs {
     pub(crate) source: Option<List<IpAddr>>,
 
     /// Do not write every key before the run. Reads of missing keys then do not count as errors.
-    #[arg(long, alias = "no-load")]
+    #[arg(long)]
     pub(crate) no_preload: bool,
 
     /// Write report.html, run.json, *.hgrm, timeline.csv, errors.csv and reproduce.sh to this directory.
@@ -210,7 +210,7 @@ pub(crate) struct RunArgs {
 
     /// Disable kernel receive timestamps. The report then cannot show how long responses waited in the kernel before loadgen read them (the
     /// read delay).
-    #[arg(long, alias = "no-stamps")]
+    #[arg(long)]
     pub(crate) no_rx_timestamps: bool,
 
     /// Record every read and write, with its start and end times, in this file for `loadgen check`.
@@ -392,20 +392,6 @@ mod tests {
         assert_eq!(run.source.map(|all| all.len()), Some(8));
         assert_eq!(run.timeout, Duration::from_millis(1));
         assert!(run.no_preload && !run.strict);
-    }
-
-    #[test]
-    fn old_option_names_are_accepted() {
-        let check = |options: &str, no_preload, no_rx_timestamps| {
-            let run = run(&format!("loadgen run resp://h:1 {options}"));
-            assert_eq!((run.no_preload, run.no_rx_timestamps), (no_preload, no_rx_timestamps), "{options}");
-        };
-        check("", false, false);
-        check("--no-load", true, false);
-        check("--no-preload", true, false);
-        check("--no-load --no-preload", true, false);
-        check("--no-stamps", false, true);
-        check("--no-rx-timestamps", false, true);
     }
 
     #[test]

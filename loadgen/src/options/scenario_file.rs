@@ -4,12 +4,14 @@
 
 use super::arguments::parse_run;
 use super::cli::RunArgs;
-use super::text_file::read_text;
+use super::text_file::{check_decoded, read_text_with_comments};
 use clap::{ArgAction, Args as _};
 use reactor::ExitError;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
 const RUNS_MAX: usize = 256;
 /// Options whose single value is a comma-separated list.
@@ -41,6 +43,7 @@ struct ScenarioRun {
 
 impl Scenario {
     fn parse(text: &str) -> Result<Self, String> {
+        check_encoding(text)?;
         let scenario: Self = toml::from_str(text).map_err(|error| error.to_string())?;
         match (scenario.expect.is_empty(), scenario.runs.len()) {
             (true, _) => Err("`expect` must list at least one verdict".to_owned()),
@@ -51,7 +54,7 @@ impl Scenario {
 
     pub(crate) fn open(path: &Path) -> Result<Self, ExitError> {
         let wrong = |why: String| ExitError::misuse(format!("{}: {why}", path.display()));
-        let text = read_text(path).map_err(wrong)?;
+        let text = read_text_with_comments(path).map_err(wrong)?;
         Self::parse(&text).map_err(wrong)
     }
 
@@ -70,8 +73,8 @@ impl Scenario {
 
     fn step(&self, target: &str, run: &ScenarioRun, more: &[String]) -> Result<RunArgs, ExitError> {
         let wrong = |why: String| ExitError::misuse(format!("run {:?}: {why}", run.name));
-        let mut options = with_current_names(&self.load).map_err(wrong)?;
-        options.extend(with_current_names(&run.load).map_err(wrong)?);
+        let mut options = with_flag_names(&self.load).map_err(wrong)?;
+        options.extend(with_flag_names(&run.load).map_err(wrong)?);
         let mut arguments = vec![target.to_owned()];
         for (name, value) in &options {
             arguments.extend(option(name, value).map_err(wrong)?);
@@ -85,20 +88,36 @@ impl Scenario {
     }
 }
 
-/// Converts each option name to the name of its flag: underscores become hyphens, and aliases are replaced. As a result, a run's value
-/// overrides the shared value even if the file spells the option differently in the two places.
-fn with_current_names(
+/// Fails if undecodable bytes occur in a string. A comment may contain them, and anywhere else they are a syntax error.
+fn check_encoding(text: &str) -> Result<(), String> {
+    let offset = text.find('\0').or_else(|| {
+        DeTable::parse(text).ok()?.get_ref().values().find_map(|value| find_undecodable(value, text))
+    });
+    let Some(offset) = offset else { return Ok(()) };
+    check_decoded(&text[offset..], 1 + text[..offset].matches('\n').count())
+}
+
+/// Returns the offset in `text` of a U+FFFD that belongs to a string within `value`.
+fn find_undecodable(value: &Spanned<DeValue<'_>>, text: &str) -> Option<usize> {
+    match value.get_ref() {
+        DeValue::String(_) => {
+            Some(value.span().start + text[value.span()].find(char::REPLACEMENT_CHARACTER)?)
+        }
+        DeValue::Array(values) => values.iter().find_map(|value| find_undecodable(value, text)),
+        DeValue::Table(table) => table.values().find_map(|value| find_undecodable(value, text)),
+        DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => None,
+    }
+}
+
+/// Converts each option name to the name of its flag, in which underscores become hyphens. As a result, a run's value overrides the shared
+/// value even if the file spells the option differently in the two places.
+fn with_flag_names(
     options: &BTreeMap<String, toml::Value>,
 ) -> Result<BTreeMap<String, &toml::Value>, String> {
     let mut renamed = BTreeMap::new();
     for (name, value) in options {
         let flag = name.replace('_', "-");
-        let flag = match &*flag {
-            "no-load" => "no-preload",
-            "no-stamps" => "no-rx-timestamps",
-            other => other,
-        };
-        if renamed.insert(flag.to_owned(), value).is_some() {
+        if renamed.insert(flag.clone(), value).is_some() {
             return Err(format!(
                 "{flag} is given twice: write it once, with an array if it has several values"
             ));
@@ -162,7 +181,7 @@ mod tests {
         [load]
         connections = 50
         rate = "10k"
-        no_load = true
+        no_preload = true
         [[run]]
         name = "few"
         [[run]]
@@ -198,7 +217,7 @@ mod tests {
             fail_if = ["p99>1s", "errors>1"]
             cores = [0, 2]
             body = "--boundary""#;
-        let text = TEXT.replace("no_load = true", shared).replace("connections = 500", "fail-if = []");
+        let text = TEXT.replace("no_preload = true", shared).replace("connections = 500", "fail-if = []");
         let steps = Scenario::parse(&text).unwrap().steps(None, &["-H".into(), "C: 4".into()]).unwrap();
         let (few, many) = (&steps[0].1, &steps[1].1);
         assert_eq!(few.http.header, ["A: 1, 2", "B: 3", "C: 4"]);
@@ -207,11 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn old_option_names_are_accepted() {
-        for name in ["no_preload", "no_load", "no_rx_timestamps", "no_stamps"] {
-            let steps = Scenario::parse(&TEXT.replace("no_load", name)).unwrap().steps(None, &[]).unwrap();
-            assert!(steps[0].1.no_preload || steps[0].1.no_rx_timestamps, "{name}");
-        }
+    fn only_comments_may_have_undecodable_bytes() {
+        let parse = |rest: &str| {
+            Scenario::parse(&format!("question = 'q'\ntarget = 't'\nexpect = ['VALID']\n{rest}"))
+        };
+        assert!(parse("[[run]] # f\u{fffd}r\nheader = [ # f\u{fffd}r\n'A: #']").is_ok());
+        let error = parse("[[run]]\nheader = ['A: # f\u{fffd}r']").unwrap_err();
+        assert_eq!(error, "line 5 is not valid UTF-8: save the file as UTF-8");
+        assert!(parse("[\0l\0").unwrap_err().starts_with("line 4 contains a NUL byte"));
     }
 
     #[test]
@@ -221,11 +243,11 @@ mod tests {
             Scenario::parse(&text)
                 .and_then(|scenario| scenario.steps(None, &[]).map(drop).map_err(|error| error.sentence))
         };
-        assert!(refused("no_load", "no_such").unwrap_err().contains("--no-such"));
+        assert!(refused("no_preload", "no_such").unwrap_err().contains("--no-such"));
         assert!(refused("\"10k\"", "\"fast\"").unwrap_err().contains("write 200k"));
         assert!(refused("\"10k\"", "[1, 2]").unwrap_err().contains("rate takes one value"));
         assert!(refused("\"10k\"", "[[1]]").unwrap_err().contains("found array"));
-        assert!(refused("no_load", "no-preload = true\nno_load").unwrap_err().contains("given twice"));
+        assert!(refused("no_preload", "no-preload = true\nno_preload").unwrap_err().contains("given twice"));
         assert!(refused("[\"VALID\", \"INVALID: machine stalled\"]", "[]").is_err());
         assert!(refused("question", "questoin").is_err());
     }

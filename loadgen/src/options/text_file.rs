@@ -11,9 +11,6 @@ use std::path::Path;
 /// large only if it was given by mistake, such as `/dev/zero`.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The byte order mark of UTF-8.
-pub(crate) const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
-
 /// Reads a file unchanged. Fails if it is larger than [`FILE_BYTES_MAX`].
 pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     read_bytes_up_to(path, FILE_BYTES_MAX)
@@ -29,63 +26,51 @@ pub(crate) fn read_bytes_up_to(path: &Path, bytes_max: u64) -> Result<Vec<u8>, S
     }
 }
 
-/// Reads a text file as [`decode_text`] describes.
+/// Reads a text file that has no comments, as [`decode_text`] describes.
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
-    decode_text(read_bytes(path)?)
+    decode_text(&read_bytes(path)?)
 }
 
-/// Like [`normalize_text`], but also fails if the result is not valid UTF-8.
-pub(crate) fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(normalize_text(bytes)?).map_err(|error| {
-        let line = line_number(error.as_bytes(), error.utf8_error().valid_up_to());
-        format!("line {line} is not valid UTF-8: save the file as UTF-8")
-    })
+/// Reads a text file whose comments may be in any encoding. Undecodable bytes become U+FFFD, so the caller must pass each value to
+/// [`check_decoded`].
+pub(crate) fn read_text_with_comments(path: &Path) -> Result<String, String> {
+    Ok(decode(&read_bytes(path)?).0)
 }
 
-/// Converts UTF-16 to UTF-8, removes the byte order mark, and converts CRLF and CR line ends to LF. Text in another encoding, such as
-/// Latin-1, is not converted to UTF-8. Fails if the file is not text.
-pub(crate) fn normalize_text(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
-    let mut text = decode_utf16(&bytes).map_or(bytes, String::into_bytes);
-    if let Some(at) = text.iter().position(|byte| *byte == 0) {
-        return Err(format!(
-            "line {} contains a NUL byte, so the file is binary, UTF-32, or UTF-16 that is damaged or has no byte \
-             order mark: save it as UTF-8",
-            line_number(&text, at)
-        ));
+/// Decodes UTF-8, or UTF-16 that has a byte order mark. Removes the mark, and converts CRLF and CR line ends to LF. Fails with the number
+/// of the first line that is in another encoding.
+pub(crate) fn decode_text(bytes: &[u8]) -> Result<String, String> {
+    let (text, has_errors) = decode(bytes);
+    // Without an error, any U+FFFD is a character that the file really contains.
+    if has_errors || text.contains('\0') {
+        text.lines().zip(1..).try_for_each(|(line, number)| check_decoded(line, number))?;
     }
-    if text.starts_with(UTF8_MARK) {
-        text.drain(..UTF8_MARK.len());
-    }
-    let mut previous = 0;
-    text.retain_mut(|byte| {
-        let completes_crlf = previous == b'\r' && *byte == b'\n';
-        previous = *byte;
-        if *byte == b'\r' {
-            *byte = b'\n';
-        }
-        !completes_crlf
-    });
     Ok(text)
 }
 
-/// Decodes UTF-16 and removes its byte order mark. Returns `None` if the mark is missing or the text is invalid.
-pub(crate) fn decode_utf16(bytes: &[u8]) -> Option<String> {
-    let (from_bytes, rest): (fn([u8; 2]) -> u16, _) = match bytes {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return None,
-    };
-    let (pairs, []) = rest.as_chunks::<2>() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(from_bytes)).map(Result::ok).collect()
+/// Returns the text, and whether it had undecodable bytes.
+fn decode(bytes: &[u8]) -> (String, bool) {
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    (text.replace("\r\n", "\n").replace('\r', "\n"), has_errors)
+}
+
+/// Fails if `value`, which is on the line with this number, comes from bytes that could not be decoded.
+pub(crate) fn check_decoded(value: &str, line: usize) -> Result<(), String> {
+    if value.contains('\0') {
+        Err(format!(
+            "line {line} contains a NUL byte, so the file is binary, UTF-32, or UTF-16 without a byte order mark: \
+             save it as UTF-8"
+        ))
+    } else if value.contains(char::REPLACEMENT_CHARACTER) {
+        Err(format!("line {line} is not valid UTF-8: save the file as UTF-8"))
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns whether the bytes contain an ASCII control character other than whitespace.
 pub(crate) fn is_binary(bytes: &[u8]) -> bool {
     bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace())
-}
-
-fn line_number(text: &[u8], at: usize) -> usize {
-    1 + text[..at].iter().filter(|byte| **byte == b'\n').count()
 }
 
 #[cfg(test)]
@@ -104,7 +89,7 @@ mod tests {
             let marked = format!("\u{feff}{plain}");
             let (little, big) = (utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes));
             for bytes in [plain.into_bytes(), marked.into_bytes(), little, big] {
-                assert_eq!(decode_text(bytes).as_deref(), Ok(expected), "{line_end:?}");
+                assert_eq!(decode_text(&bytes).as_deref(), Ok(expected), "{line_end:?}");
             }
         }
     }
@@ -112,12 +97,12 @@ mod tests {
     #[test]
     fn other_encodings_are_refused_with_the_cause() {
         let check = |bytes: &[u8], expected: &str| {
-            let error = decode_text(bytes.to_vec()).unwrap_err();
+            let error = decode_text(bytes).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         };
         check(b"/\n/caf\xe9\n", "line 2 is not valid UTF-8");
         check(&utf16("/a\n", u16::to_le_bytes), "line 1 contains a NUL byte");
-        check(b"\xff\xfe/\0a", "line 1 contains a NUL byte");
+        check(b"\xff\xfe/\0a", "line 1 is not valid UTF-8");
         check(b"\xff\xfe\0\0/\0\0\0", "line 1 contains a NUL byte");
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a size in bytes, such as `32`, `4kb` or `1MiB`, as the servers do. The exceptions are `KB` and `MB` in capitals, which
-/// were released here as powers of 1,000.
+/// are powers of 1,000.
 pub(crate) fn size(text: &str) -> Result<usize, String> {
     let is_decimal = ["KB", "MB"].iter().any(|unit| text.trim_end().ends_with(unit));
     let bytes = manual::sizes::bytes(if is_decimal { text.trim_end().trim_end_matches('B') } else { text });
@@ -75,12 +75,7 @@ pub(crate) fn quantile(text: &str) -> Option<f64> {
 
 /// Parses a list of core numbers, such as `1` or `0,2-5`.
 pub(crate) fn cores(text: &str) -> Result<Vec<usize>, String> {
-    let wrong = || format!("{text:?} is not a valid list of cores: write 1 or 0,2-5");
-    let mut cores = Vec::new();
-    for part in text.split(',') {
-        let (first, last) = range::<u16>(part).ok_or_else(wrong)?;
-        cores.extend((first..=last).map(usize::from));
-    }
+    let mut cores = reactor::parse_cpu_list(text)?;
     cores.sort_unstable();
     cores.dedup();
     Ok(cores)

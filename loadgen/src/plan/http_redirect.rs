@@ -4,6 +4,7 @@
 //! are not redirected.
 
 use super::http_url::{Site, authority};
+use percent_encoding::{AsciiSet, percent_encode};
 use std::fmt::Write as _;
 use url::{Position, Url};
 
@@ -64,14 +65,7 @@ pub(super) fn next_request(
 /// Percent-encodes each byte above 0x7f, so that the next request contains the bytes that the server sent in `Location`, whatever their
 /// character set.
 fn encode_non_ascii(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for byte in bytes {
-        match byte.is_ascii() {
-            true => text.push(char::from(*byte)),
-            false => text += &format!("%{byte:02X}"),
-        }
-    }
-    text
+    percent_encode(bytes, &AsciiSet::EMPTY).to_string()
 }
 
 struct SentRequest<'a> {

@@ -7,6 +7,7 @@ use super::http_url::{Site, request_target};
 use super::target::{Scheme, Target};
 use crate::options::{CredentialArgs, HttpArgs, RunArgs};
 use data_encoding::BASE64;
+use serde_json::json;
 use std::net::SocketAddr;
 
 /// The default job, which does nothing.
@@ -46,7 +47,7 @@ pub(super) fn http_request(
                 method: "POST".to_owned(),
                 paths: only(format!("/execute_function?wait={}", args.timeout.as_secs().max(1))),
                 headers: typed.headers.with_default("Content-Type", JSON),
-                bodies: vec![format!("{{\"function_id\":\"{function}\",\"payload\":\"{payload}\"}}").into()],
+                bodies: vec![json!({ "function_id": function, "payload": payload }).to_string().into()],
                 statuses: (200, 201),
                 body_contains: Some("\"status\":\"COMPLETED\"".to_owned()),
                 ..typed
@@ -122,6 +123,11 @@ mod tests {
         check("jobs://127.0.0.1:80", &format!("POST /api/v1/jobs {json} 37\n\n{job}"));
         let call = r#"{"function_id":"7c9e","payload":"gAQpfZSGlC4="}"#;
         check("faas://127.0.0.1:80/7c9e", &format!("POST /execute_function?wait=5 {json} 47\n\n{call}"));
+        let call = r#"{"function_id":"a\"b","payload":"c\\"}"#;
+        check(
+            r#"faas://127.0.0.1:80/a"b --body c\"#,
+            &format!("POST /execute_function?wait=5 {json} 38\n\n{call}"),
+        );
         for target in
             ["http://127.0.0.1:80", "jobs://127.0.0.1:80", "faas://127.0.0.1:80/7c9e", "waves://127.0.0.1:80"]
         {

@@ -2,6 +2,7 @@
 //! of a table, so the setup cost does not depend on the number of keys.
 
 use crate::options::{KeyChoice, OperationKind};
+use core::fmt::NumBuffer;
 use machine::Rng;
 
 /// A prime near 2^63 / golden ratio. A key's *rank* is its position in the order of popularity. A rank is converted to a key by multiplying
@@ -10,8 +11,8 @@ const SCATTER: u64 = 5_700_357_409_661_599_241;
 
 /// Appends the name of a key: `k` and its number, padded with zeros to at least `key_size` bytes.
 pub(crate) fn write_key(into: &mut Vec<u8>, key: u64, key_size: usize) {
-    let mut digits = itoa::Buffer::new();
-    let digits = digits.format(key);
+    let mut buffer = NumBuffer::new();
+    let digits = key.format_into(&mut buffer);
     into.push(b'k');
     let zeros = key_size.saturating_sub(digits.len() + 1);
     into.resize(into.len() + zeros, b'0');
@@ -20,7 +21,7 @@ pub(crate) fn write_key(into: &mut Vec<u8>, key: u64, key_size: usize) {
 
 /// Returns the length of the longest unpadded key name. With this key size or a larger one, all names have the same length.
 pub(crate) fn key_size_min(keys: u64) -> usize {
-    1 + itoa::Buffer::new().format(keys.max(1) - 1).len()
+    1 + (keys.max(1) - 1).format_into(&mut NumBuffer::new()).len()
 }
 
 #[derive(Clone, Debug)]

@@ -82,7 +82,7 @@ impl RedisLoad {
             }
             Source::Capture(capture) => (&capture.bytes, self.scripts.digests().collect()),
         };
-        // Earlier releases sent other requests for a template with several `__key__`.
+        // Some stored results come from runs that sent other requests for a template with several `__key__`, so the hash must differ.
         let revision =
             matches!(&self.source, Source::Templates(all) if all.draws_several_keys()).then_some(1);
         requests.iter().copied().chain(revision).chain(digests.into_iter().flat_map(|digest| digest.bytes()))

@@ -1,10 +1,10 @@
 //! Reports the requests of `--command` and `--replay` by name: as a table, in `run.json`, on the HTML page, and in a comparison.
 
 use super::run_report::Report;
-use super::svg_chart::escaped;
 use crate::measurement::Percentiles;
 use crate::options::{format_count, format_micros};
 use crate::plan::Capture;
+use html_escape::encode_quoted_attribute as escaped;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;

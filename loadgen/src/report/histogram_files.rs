@@ -1,6 +1,7 @@
 //! Distributions in the file formats of HdrHistogram: `.hgrm` and `.hlog`.
 
 use crate::measurement::histogram;
+use data_encoding::BASE64;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::V2DeflateSerializer;
@@ -17,7 +18,7 @@ const NANOS: u64 = 1_000;
 const LOG_BOUNDS: (u64, u8) = (300_000_000 * NANOS, 4);
 /// If the first line of an `.hlog` file ends with this text, the file is in microseconds, as written by earlier
 /// versions of loadgen.
-const RELEASED_UNIT: &[u8] = b"in microseconds";
+const MICROSECONDS_MARK: &[u8] = b"in microseconds";
 
 /// Formats a percentile distribution in milliseconds, for HdrHistogram plotters. The rows get denser towards the tail: there are five rows
 /// from 0 to 50 %, five from 50 to 75 %, and so on.
@@ -73,7 +74,7 @@ pub(super) fn read_hlog(bytes: &[u8]) -> Result<Vec<Histogram<u64>>, String> {
     let mut deserializer = Deserializer::new();
     let mut all = Vec::new();
     let head = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let unit = if head.ends_with(RELEASED_UNIT) { 1 } else { NANOS };
+    let unit = if head.ends_with(MICROSECONDS_MARK) { 1 } else { NANOS };
     for entry in IntervalLogIterator::new(bytes) {
         let entry = entry.map_err(|_| "the file is not a histogram log".to_owned())?;
         let LogEntry::Interval(interval) = entry else { continue };
@@ -87,7 +88,7 @@ pub(super) fn read_hlog(bytes: &[u8]) -> Result<Vec<Histogram<u64>>, String> {
 
 /// Decodes one histogram. Its values are divided by `unit` to get microseconds, so `unit` is 1,000 for a log in nanoseconds.
 fn read_encoded(deserializer: &mut Deserializer, text: &str, unit: u64) -> Result<Histogram<u64>, String> {
-    let packed = decode_base64(text).ok_or("a histogram is not base64")?;
+    let packed = BASE64.decode(text.as_bytes()).map_err(|_| "a histogram is not base64")?;
     let read: Histogram<u64> = deserializer
         .deserialize(&mut &packed[..])
         .map_err(|error| format!("a histogram cannot be read: {error:?}"))?;
@@ -97,24 +98,6 @@ fn read_encoded(deserializer: &mut Deserializer, text: &str, unit: u64) -> Resul
         ours.saturating_record_n(micros, at.count_since_last_iteration());
     }
     Ok(ours)
-}
-
-/// The base64 alphabet of RFC 4648 section 4.
-const BASE64: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim_end_matches('=');
-    let mut bytes = Vec::with_capacity(text.len() * 3 / 4);
-    let (mut word, mut bits) = (0_u32, 0);
-    for letter in text.bytes() {
-        word = word << 6 | BASE64.bytes().position(|digit| digit == letter)? as u32;
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((word >> bits) as u8);
-        }
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]
@@ -134,8 +117,7 @@ mod tests {
         assert!(text.contains("\n3.000,1.000,2997"), "{text}");
         assert_eq!(read_hlog(&bytes).unwrap(), [one, two]);
         assert!(read_hlog(b"nonsense\n").is_err());
-        assert_eq!(decode_base64("aGVsbG8="), Some(b"hello".to_vec()));
-        assert_eq!(decode_base64("a*"), None);
+        assert_eq!(read_hlog(b"0.000,1.000,1.000,a*\n").unwrap_err(), "a histogram is not base64");
     }
 
     #[test]

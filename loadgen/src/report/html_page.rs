@@ -3,11 +3,12 @@
 //! files of earlier versions.
 
 use super::command_table::html_commands;
-use super::run_report::released_name;
+use super::run_json::stored_name;
 use super::series_table::Curve;
-use super::svg_chart::{Axis, Chart, Line, Mark, escaped};
+use super::svg_chart::{Axis, Chart, Line, Mark};
 use crate::measurement::{Percentiles, TIMELINE_SECONDS_MAX, WriteCounts};
 use crate::options::{format_count, format_micros, format_rate};
+use html_escape::encode_quoted_attribute as escaped;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,7 +38,7 @@ fn page(folder: &Path) -> Result<String, String> {
         summary(&run, &mut body);
         body += &html_commands(&run);
         body += "<h2>Percentiles</h2>\n";
-        body += &spectrum(folder)?.draw();
+        body += &spectrum(folder, &run)?.draw();
         timeline(folder, &run, &mut body)?;
         environment(&run, &mut body);
     }
@@ -98,8 +99,7 @@ fn summary(run: &Value, body: &mut String) {
         ("send_delay", "request due → request sent"),
         ("read_delay", "response received → response read"),
     ] {
-        let latencies = &run["latency_us"];
-        let times = latencies.get(name).unwrap_or(&latencies[released_name(name)]);
+        let times = &run["latency_us"][stored_name(run, name)];
         let Ok(times) = serde_json::from_value::<Percentiles>(times.clone()) else { continue };
         let name = name.replace('_', " ");
         let times = times.formatted_all().map(|time| format!("<td>{time}</td>")).concat();
@@ -137,10 +137,10 @@ fn quantile(inverse: f64) -> String {
     if inverse < 2.0 { "0".to_owned() } else { format!("{:.digits$}", 100.0 * (1.0 - 1.0 / inverse)) }
 }
 
-fn spectrum(folder: &Path) -> Result<Chart, String> {
+fn spectrum(folder: &Path, run: &Value) -> Result<Chart, String> {
     let mut lines = Vec::new();
     for (colour, name) in ["response", "service", "send_delay", "read_delay"].into_iter().enumerate() {
-        let text = read(folder, &format!("{}.hgrm", released_name(name)))?;
+        let text = read(folder, &format!("{}.hgrm", stored_name(run, name)))?;
         lines.push(Line { name: name.replace('_', " "), points: percentiles(&text), colour });
     }
     let all = |take: fn(&(f64, f64)) -> f64| lines.iter().flat_map(|line| &line.points).map(take);
@@ -395,14 +395,14 @@ mod tests {
     #[test]
     fn files_of_earlier_versions_are_read() {
         let times = serde_json::json!({ "p50": 7, "p90": 7, "p99": 7, "p99_9": 7, "max": 7 });
-        let run = |[send_delay, read_delay]: [&str; 2]| {
+        let run = |schema: u32, [send_delay, read_delay]: [&str; 2]| {
             let mut body = String::new();
             let latencies = serde_json::json!({ send_delay: times, read_delay: times });
-            summary(&serde_json::json!({ "latency_us": latencies }), &mut body);
+            summary(&serde_json::json!({ "schema": schema, "latency_us": latencies }), &mut body);
             body
         };
-        let page = run(["slip", "reading"]);
+        let page = run(1, ["slip", "reading"]);
         assert!(page.contains("<b>send delay</b>") && page.contains("<b>read delay</b>"), "{page}");
-        assert_eq!(page, run(["send_delay", "read_delay"]));
+        assert_eq!(page, run(2, ["send_delay", "read_delay"]));
     }
 }

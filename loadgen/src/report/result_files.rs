@@ -4,7 +4,7 @@
 use super::histogram_files::{hgrm, hlog};
 use super::html_page::write_page;
 use super::run_json::run_json;
-use super::run_report::{Report, released_name};
+use super::run_report::Report;
 use crate::measurement::{Event, Percentiles, TIMELINE_SECONDS_MAX, recovery};
 use crate::options::{script_arguments, take_option};
 use hdrhistogram::Histogram;
@@ -18,7 +18,7 @@ pub(crate) fn write_results(report: &Report, folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     fs::write(folder.join("run.json"), run_json(report))?;
     for (name, histogram) in report.distributions() {
-        fs::write(folder.join(format!("{}.hgrm", released_name(name))), hgrm(histogram))?;
+        fs::write(folder.join(format!("{name}.hgrm")), hgrm(histogram))?;
     }
     let latencies = &report.statistics.latencies;
     fs::write(folder.join("connect.hgrm"), hgrm(&latencies.connect))?;

@@ -2,12 +2,22 @@
 //! number. New fields may be added.
 
 use super::command_table::{CommandRow, command_rows};
-use super::run_report::{Report, released_name};
+use super::run_report::Report;
 use crate::measurement::{CounterComparison, Environment, Percentiles, WriteCounts};
 use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
-const SCHEMA: u32 = 1;
+const SCHEMA: u32 = 2;
+
+/// Returns the name of a distribution in the `run.json` and the `.hgrm` files of the result directory that contains `run`.
+pub(super) fn stored_name<'a>(run: &Value, distribution: &'a str) -> &'a str {
+    match (run["schema"].as_u64(), distribution) {
+        (Some(1), "send_delay") => "slip",
+        (Some(1), "read_delay") => "reading",
+        _ => distribution,
+    }
+}
 
 #[derive(Serialize)]
 struct RunJson<'a> {
@@ -56,10 +66,8 @@ struct RunJson<'a> {
 
 pub(crate) fn run_json(report: &Report) -> String {
     let statistics = &report.statistics;
-    let latencies = report.distributions().into_iter().flat_map(|(name, histogram)| {
-        let percentiles = Percentiles::of(histogram);
-        [(name, percentiles), (released_name(name), percentiles)]
-    });
+    let latencies =
+        report.distributions().into_iter().map(|(name, histogram)| (name, Percentiles::of(histogram)));
     let json = RunJson {
         schema: SCHEMA,
         target: report.plan.args.shown_target(),
@@ -74,7 +82,7 @@ pub(crate) fn run_json(report: &Report) -> String {
         statuses: statistics.statuses.all().collect(),
         warm_up_seconds: report.plan.load.warm_up.as_secs_f64(),
         seconds: report.seconds(),
-        replies: statistics.arrivals().replies,
+        replies: statistics.arrived.replies,
         rate: report.rate(),
         bytes_per_second: report.bytes_per_second(),
         failures: report.failures(),
@@ -101,7 +109,7 @@ pub(crate) fn run_json(report: &Report) -> String {
 mod tests {
     use super::super::sample::sample_report;
     use super::*;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     #[test]
     fn run_json_has_the_fields_on_which_programs_rely() {
@@ -111,7 +119,7 @@ mod tests {
         for name in fields.split(' ') {
             assert!(json.as_object().unwrap().contains_key(name), "{name}");
         }
-        assert_eq!(json["schema"], 1);
+        assert_eq!(json["schema"], 2);
         assert_eq!(json["verdict"], "VALID", "{}", json["why"]);
         assert_eq!(json["requests"], 6);
         assert_eq!(json["rate"], 3.0);
@@ -120,17 +128,11 @@ mod tests {
             json["latency_us"]["service"],
             json!({"p50": 200, "p90": 300, "p95": 300, "p99": 300, "p99_9": 300, "max": 300, "mean": 200})
         );
-        for (name, p50) in [
-            ("response", 205),
-            ("send_delay", 5),
-            ("slip", 5),
-            ("read_delay", 1),
-            ("reading", 1),
-            ("own_delay", 6),
-        ] {
+        for (name, p50) in [("response", 205), ("send_delay", 5), ("read_delay", 1), ("own_delay", 6)] {
             let times = &json["latency_us"][name];
             assert!(times["p50"] == p50 && times["p99_9"].is_u64(), "{name}: {times}");
         }
+        assert_eq!(json["latency_us"].as_object().unwrap().len(), 5);
         for name in "cpu kernel mitigations limits governor git_commit load_before".split(' ') {
             assert!(!json["environment"][name].is_null(), "{name}");
         }

@@ -91,7 +91,7 @@ impl Report {
     /// Returns the number of successful replies that arrived per second of the measurement.
     pub(crate) fn rate(&self) -> f64 {
         let seconds = self.seconds();
-        if seconds > 0.0 { self.statistics.arrivals().replies as f64 / seconds } else { 0.0 }
+        if seconds > 0.0 { self.statistics.arrived.replies as f64 / seconds } else { 0.0 }
     }
 
     /// Returns how much the generator's own delays added to the mean, the maximum and each percentile of the response
@@ -104,7 +104,7 @@ impl Report {
     /// Returns the bytes received per second, or `None` if nothing was measured.
     pub(super) fn bytes_per_second(&self) -> Option<f64> {
         let seconds = self.seconds();
-        (seconds > 0.0).then(|| self.statistics.arrivals().bytes as f64 / seconds)
+        (seconds > 0.0).then(|| self.statistics.arrived.bytes as f64 / seconds)
     }
 
     /// Returns a message for each --fail-if condition that is true.
@@ -140,15 +140,5 @@ impl Report {
             ("send_delay", &latencies.send_delay),
             ("read_delay", &latencies.read_delay),
         ]
-    }
-}
-
-/// Returns the name under which result files store a distribution. Two distributions have a different name there, for
-/// compatibility with the files of the first release.
-pub(super) fn released_name(distribution: &str) -> &str {
-    match distribution {
-        "send_delay" => "slip",
-        "read_delay" => "reading",
-        other => other,
     }
 }

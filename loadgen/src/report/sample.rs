@@ -1,7 +1,7 @@
 //! A report for tests.
 
 use super::run_report::Report;
-use crate::measurement::{Environment, ErrorKind, RequestTimes, Statistics};
+use crate::measurement::{Arrivals, Environment, ErrorKind, RequestTimes, Statistics};
 use crate::plan::RunPlan;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ pub(super) fn sample_report() -> Report {
     let plan = sample_plan();
     let mut statistics = Statistics {
         preloaded: plan.load.keys,
+        arrived: Arrivals { replies: 6, bytes: 0 },
         connections: 50,
         connected: 50,
         measured: Some(Duration::from_secs(2)),

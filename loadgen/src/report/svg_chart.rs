@@ -1,6 +1,7 @@
 //! Draws self-contained SVG charts. They are narrow and have a few large labels, so that they are readable on a phone.
 //! Larger screens scale them up.
 
+use html_escape::encode_quoted_attribute as escaped;
 use std::fmt::Write as _;
 
 const WIDTH: f64 = 440.0;
@@ -130,13 +131,14 @@ impl Chart {
         let (floor, right) = (HEIGHT - BOTTOM, WIDTH - RIGHT);
         for value in self.y.ticks() {
             let (x, y) = (LEFT - 5.0, self.y(value));
-            let (text_y, label) = (y + 4.0, escaped(&(self.y.label)(value)));
+            let text_y = y + 4.0;
+            let label = escaped(&(self.y.label)(value)).into_owned();
             *text += &format!(r#"<line class="grid" x1="{LEFT}" x2="{right}" y1="{y:.1}" y2="{y:.1}"/>"#);
             *text += &format!("\n<text x=\"{x}\" y=\"{text_y:.1}\" text-anchor=\"end\">{label}</text>\n");
         }
         for value in self.x.ticks() {
             let (x, y) = (self.x(value), floor + 15.0);
-            let label = escaped(&(self.x.label)(value));
+            let label = escaped(&(self.x.label)(value)).into_owned();
             *text += &format!(r#"<line class="grid" x1="{x:.1}" x2="{x:.1}" y1="{TOP}" y2="{floor}"/>"#);
             *text += &format!("\n<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"middle\">{label}</text>\n");
         }
@@ -173,11 +175,6 @@ impl Chart {
         };
         text.push('\n');
     }
-}
-
-/// Escapes text for use in HTML content or a double-quoted attribute.
-pub(super) fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub(crate) fn text_table(report: &Report) -> String {
     line("connections", connections(report));
     line("requests", format!("{} in {:.2} s", format_count(statistics.answered), report.seconds()));
     line("rate", rate(report));
-    let replies = statistics.arrivals().replies;
+    let replies = statistics.arrived.replies;
     if replies.abs_diff(statistics.answered) * 100 > replies {
         line("  replies", format!("{} arrived in that time; the rate counts these", format_count(replies)));
     }

@@ -85,7 +85,7 @@ impl Verdict {
     /// Judges a run. `busy` is the fraction of the time for which the busiest worker was busy, if known.
     pub(crate) fn of(load: &Load, stats: &Statistics, busy: Option<f64>) -> Self {
         let Some(measured) = stats.measured.filter(|_| stats.answered > 0) else {
-            let why = if stats.answered == 0 && stats.arrivals().replies > 0 {
+            let why = if stats.answered == 0 && stats.arrived.replies > 0 {
                 "no latency was measured: only requests of the warm-up succeeded"
             } else {
                 "nothing was measured: no request succeeded"
@@ -93,7 +93,7 @@ impl Verdict {
             return Self { reasons: vec![(InvalidReason::Unanswered, why.to_owned())] };
         };
         let mut reasons = Vec::new();
-        if stats.arrivals().replies == 0 {
+        if stats.arrived.replies == 0 {
             let why = "no rate was measured: every reply arrived after the end of the run";
             reasons.push((InvalidReason::Unanswered, why.to_owned()));
         } else if let Some(shortfall) = shortfall(load, stats, measured) {
@@ -152,7 +152,7 @@ fn shortfall(load: &Load, stats: &Statistics, measured: Duration) -> Option<f64>
     let (warm_up, seconds) = (load.warm_up.as_secs_f64(), measured.as_secs_f64().max(1e-9));
     // No reply can arrive within the shortest service time.
     let silence = (stats.latencies.service.min() as f64 / 1e6 - warm_up) / seconds;
-    let replies = stats.arrivals().replies as f64;
+    let replies = stats.arrived.replies as f64;
     let late = 1.0 - replies / stats.answered as f64;
     // A run with `--requests` waits for its last replies. That costs a closed loop nothing, unless its start is spread out.
     let is_paced = load.rate.is_some() || !load.think_time.is_zero();
@@ -241,6 +241,7 @@ mod tests {
             stats: Statistics {
                 offered: Some(10_000),
                 answered: 10_000,
+                arrived: Arrivals { replies: 10_000, bytes: 0 },
                 connections: 50,
                 connected: 50,
                 preloaded: 100,
@@ -329,7 +330,7 @@ mod tests {
             arrived.replies += u64::from((warm_up * 1000..end_ms).contains(&at_ms));
         }
         stats.timeline.finish();
-        stats.arrived = Some(arrived);
+        stats.arrived = arrived;
         stats.measured = Some(Duration::from_millis(end_ms - warm_up * 1000));
         Verdict::of(&load, &stats, None).has(InvalidReason::Short)
     }
@@ -365,11 +366,11 @@ mod tests {
         check(|run| run.stats.preloaded = 99, "incomplete: 99 of 100 keys");
         check(|run| run.stats.cut_short = true, "incomplete");
         check(|run| run.stats.measured = None, "nothing was measured");
-        check(|run| run.stats.arrived = Some(Arrivals::default()), "no rate was measured");
+        check(|run| run.stats.arrived = Arrivals::default(), "no rate was measured");
         check(|run| run.stats.answered = 0, "nothing was measured");
         let backlog = |run: &mut Run| {
             run.stats.answered = 0;
-            run.stats.arrived = Some(Arrivals { replies: 100, bytes: 500 });
+            run.stats.arrived = Arrivals { replies: 100, bytes: 500 };
         };
         check(backlog, "no latency was measured");
     }

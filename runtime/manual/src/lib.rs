@@ -7,10 +7,8 @@
 
 mod help;
 mod markdown;
-#[doc(hidden)]
 pub mod sizes;
 
-#[doc(hidden)]
 pub use help::{Help, Page};
 
 use clap::Command;
@@ -19,13 +17,8 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Runs the `manual` subcommand if the command line contains it. Returns `None` for any other command line.
-pub fn answer(command: &Command) -> Option<io::Result<()>> {
-    answer_with(command, &Help::default())
-}
-
-/// Like [`answer`], with the layout of `help`. The subcommand fails if `help` has an invalid example or names an unknown option.
-#[doc(hidden)]
+/// Runs the `manual` subcommand if the command line contains it, with the layout of `help`. Returns `None` for any other command line.
+/// The subcommand fails if `help` has an invalid example or names an unknown option.
 pub fn answer_with(command: &Command, help: &Help) -> Option<io::Result<()>> {
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
     let arranged = || help.check(command).map(|()| help.arrange(command.clone())).map_err(io::Error::other);

@@ -168,6 +168,7 @@ fn quote(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
     use crate::plan::Login;
+    use std::assert_matches;
     use std::io::Write as _;
     use std::net::{Shutdown, TcpListener};
     use std::time::Duration;
@@ -216,7 +217,7 @@ mod tests {
             "-LOADING no|:1|*0|-ERR EXEC without MULTI|",
             "?|",
         ] {
-            assert!(matches!(execute_with(replies), Err(Failure::Garbled(_))), "{replies}");
+            assert_matches!(execute_with(replies), Err(Failure::Garbled(_)), "{replies}");
         }
     }
 }

@@ -118,6 +118,6 @@ fn the_rate_counts_only_the_streams_that_end_within_the_measurement() {
             say.wait(Duration::from_millis(410));
             say.bytes(&frame(HEADERS, COMPLETE, stream, OK));
         });
-        assert_eq!(result.arrivals().replies, 5 * 7, "{warm_up}");
+        assert_eq!(result.arrived.replies, 5 * 7, "{warm_up}");
     }
 }

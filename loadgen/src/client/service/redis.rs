@@ -8,6 +8,7 @@ use crate::client::request::{Purpose, Reply, Request};
 use crate::measurement::{CommandTimes, ErrorKind, RequestTimes};
 use crate::options::without_arguments;
 use crate::plan::{Load, Operation, RedisLoad, Shape, Source, Stage, TemplateWriter};
+use core::fmt::NumBuffer;
 use machine::{ConnId, Context, Input, Instant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +79,10 @@ impl RedisRequests {
                 if let Some(database) = request.database
                     && self.databases.insert(index, database).unwrap_or(0) != database
                 {
-                    resp::write_request(into, &[b"SELECT", itoa::Buffer::new().format(database).as_bytes()]);
+                    resp::write_request(
+                        into,
+                        &[b"SELECT", database.format_into(&mut NumBuffer::new()).as_bytes()],
+                    );
                     shape.commands += 1;
                 }
                 into.extend_from_slice(&capture.bytes[request.bytes.clone()]);

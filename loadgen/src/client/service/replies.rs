@@ -73,7 +73,7 @@ impl Client {
             (Stage::Running | Stage::Draining, None) => self.window.is_measured(received),
             (Stage::Connecting | Stage::Preloading | Stage::ReadingBack | Stage::Finished, _) => false,
         };
-        if is_within { self.result.arrived.as_mut() } else { None }
+        is_within.then_some(&mut self.result.arrived)
     }
 
     /// Adds the operation to the history. The history identifies values by the version number that is embedded in them. An invalid value

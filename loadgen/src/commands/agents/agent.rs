@@ -145,8 +145,18 @@ fn end_with_coordinator(connection: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
+/// Translates the two options that a coordinator of release 0.1.6 forwards under other names.
+fn current_name(argument: &str) -> &str {
+    match argument {
+        "--no-load" => "--no-preload",
+        "--no-stamps" => "--no-rx-timestamps",
+        other => other,
+    }
+}
+
 fn plan(arguments: &[String], seed: u64, agent: &AgentArgs) -> Result<RunPlan, String> {
-    let mut args = parse_run(arguments).map_err(|error| error.sentence)?;
+    let arguments: Vec<String> = arguments.iter().map(|argument| current_name(argument).to_owned()).collect();
+    let mut args = parse_run(&arguments).map_err(|error| error.sentence)?;
     if args.http.reads_files()
         || args.tls.reads_files()
         || args.redis.reads_files()
@@ -174,4 +184,19 @@ fn plan(arguments: &[String], seed: u64, agent: &AgentArgs) -> Result<RunPlan, S
     args.agents.clear();
     args.cores.clone_from(&agent.cores);
     RunPlan::new(args, seed).map_err(|error| error.sentence)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::{Cli, Command};
+    use clap::Parser as _;
+
+    #[test]
+    fn options_from_a_coordinator_of_the_previous_release_are_understood() {
+        let Command::Agent(agent) = Cli::parse_from(["loadgen", "agent"]).command else { unreachable!() };
+        let arguments = ["resp://127.0.0.1:1", "--no-load", "--no-stamps"].map(String::from);
+        let args = plan(&arguments, 1, &agent).unwrap().args;
+        assert!(args.no_preload && args.no_rx_timestamps);
+    }
 }

@@ -81,19 +81,11 @@ pub(crate) fn run_on_agents(plan: &RunPlan) -> Result<(Vec<Statistics>, Option<f
     Ok((results, busiest))
 }
 
-/// Returns the arguments to forward to the agents. An option that has two names is forwarded under the older name, so that older agents
-/// understand it.
+/// Returns the arguments to forward to the agents.
 fn arguments_for_agents(arguments: &[String]) -> Result<Vec<String>, ExitError> {
     let mut arguments = arguments.to_vec();
     take_option(&mut arguments, &OWN_OPTIONS)?;
     arguments.retain(|argument| argument != "--strict" && argument != "--json");
-    for argument in &mut arguments {
-        match &argument[..] {
-            "--no-preload" => "--no-load".clone_into(argument),
-            "--no-rx-timestamps" => "--no-stamps".clone_into(argument),
-            _ => {}
-        }
-    }
     Ok(arguments)
 }
 
@@ -144,9 +136,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forwarded_options_are_compatible_with_older_agents() {
+    fn options_of_the_coordinator_are_not_forwarded() {
         let line = "t -c 5 --agents a:1 --no-preload --no-rx-timestamps --strict --json --fail-if errors>0 --out=d --cores 1";
         let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        assert_eq!(arguments_for_agents(&arguments).unwrap().join(" "), "t -c 5 --no-load --no-stamps");
+        assert_eq!(
+            arguments_for_agents(&arguments).unwrap().join(" "),
+            "t -c 5 --no-preload --no-rx-timestamps"
+        );
     }
 }

@@ -17,7 +17,7 @@ pub(super) fn read_key(file: &Path) -> Result<Key, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("--key-file {}: {why}", file.display()));
     let bytes = read_bytes(file).map_err(wrong)?;
     // Normalize a text key, so that its encoding and line endings do not matter. A binary key is used unchanged.
-    let bytes = decode_text(bytes.clone()).map_or(bytes, String::into_bytes);
+    let bytes = decode_text(&bytes).map_or(bytes, String::into_bytes);
     Key::new(&bytes).ok_or_else(|| wrong(format!("the key must have at least {KEY_MIN} bytes")))
 }
 

@@ -66,12 +66,33 @@ pub(super) fn receive<T: DeserializeOwned>(stream: &mut TcpStream, timeout: Dura
     stream.set_read_timeout(Some(REPLY_TIMEOUT)).map_err(wrong)?;
     let mut text = Vec::new();
     stream.take(length as u64).read_to_end(&mut text).map_err(wrong)?;
-    serde_json::from_slice(&text).map_err(|error| format!("received an invalid message: {error}"))
+    parse(&text)
+}
+
+/// Parses a message. The handshake does not carry the release, so an unsupported release is recognized by the fields that it omits.
+fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(text).map_err(|error| match error.is_data() {
+        true => format!(
+            "the peer's message has an unsupported format ({error}), as in releases before 0.1.6: install the same release \
+             of loadgen on both machines"
+        ),
+        false => format!("received an invalid message: {error}"),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn results_of_an_old_agent_are_refused_with_the_remedy() {
+        let mut message =
+            serde_json::to_value(FromAgent::Finished(vec![Statistics::default()], None)).unwrap();
+        assert!(parse::<FromAgent>(message.to_string().as_bytes()).is_ok());
+        message["Found"][0][0].as_object_mut().unwrap().remove("arrived").unwrap();
+        let error = parse::<FromAgent>(message.to_string().as_bytes()).unwrap_err();
+        assert!(error.contains("releases before 0.1.6: install the same release"), "{error}");
+    }
 
     #[test]
     fn messages_have_the_names_of_version_1() {

@@ -110,6 +110,7 @@ impl Search {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn search(start: f64, judge: impl Fn(f64, usize) -> Trial) -> (Found, usize) {
         let mut search = Search::from(start);
@@ -149,7 +150,7 @@ mod tests {
     #[test]
     fn a_generator_limit_gives_only_a_lower_bound() {
         let (found, _) = search(1_000.0, |rate, _| if rate < 50_000.0 { Trial::Kept } else { Trial::Unsure });
-        assert!(matches!(found, Found::AtLeast(rate) if rate > 45_000.0), "{found:?}");
+        assert_matches!(found, Found::AtLeast(rate) if rate > 45_000.0, "{found:?}");
         assert_eq!(search(1_000.0, |_, _| Trial::Missed).0, Found::Nothing);
     }
 }

@@ -3,7 +3,7 @@
 use super::capture::Capture;
 use super::capture_builder::build;
 use super::scripts::Scripts;
-use crate::options::text_file::{normalize_text, read_bytes_up_to};
+use crate::options::text_file::{decode_text, read_bytes_up_to};
 use std::path::Path;
 
 /// The capture is held in memory, where it needs several times its size while it is parsed.
@@ -19,7 +19,7 @@ impl Capture {
         if text.starts_with(b"\x1f\x8b") {
             return Err("the file is compressed: unpack it with gunzip".to_owned());
         }
-        let mut capture = build(&normalize_text(text)?, scripts)?;
+        let mut capture = build(decode_text(&text)?.as_bytes(), scripts)?;
         let Some(start) = capture.requests.first().map(|request| request.offset) else {
             return Err(
                 "it has no command to replay: save the output of `redis-cli monitor` unchanged".to_owned()

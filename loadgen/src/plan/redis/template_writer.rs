@@ -5,6 +5,7 @@ use crate::options::{KeyChoice, OperationKind, ValueSizes};
 use crate::plan::keys::KeyPicker;
 use crate::plan::values::{self, scramble};
 use crate::plan::{Load, Operation, value_size, write_key, write_value};
+use core::fmt::NumBuffer;
 use machine::{Rng, Seed};
 use wire::resp::{Version, Writer};
 
@@ -117,8 +118,12 @@ impl TemplateWriter {
                     let offset = if *position == 0 { 0 } else { scramble(*position) };
                     self.append_value(key, version.wrapping_add(offset) % values::KEYS_MAX);
                 }
-                Piece::Number => self.argument.extend_from_slice(itoa::Buffer::new().format(key).as_bytes()),
-                Piece::Id => self.argument.extend_from_slice(itoa::Buffer::new().format(version).as_bytes()),
+                Piece::Number => {
+                    self.argument.extend_from_slice(key.format_into(&mut NumBuffer::new()).as_bytes())
+                }
+                Piece::Id => {
+                    self.argument.extend_from_slice(version.format_into(&mut NumBuffer::new()).as_bytes())
+                }
             }
         }
         &self.argument
