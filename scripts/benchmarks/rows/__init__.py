@@ -58,12 +58,10 @@ PUBLISHED = [
     *("dht-replicated-", "dht-failover", "balancer-kills", "scheduler-alone", "scheduler-workers", "scheduler-leaders"),
 ]
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})
-# --only also accepts these names, which earlier releases used for the `dht-core` rows.
-ALIASES = {"closed": "dht-core", "dht-closed": "dht-core"}
 
 
 def matching(pattern: str) -> list[str]:
-    part = ALIASES.get(pattern, pattern).lower()
+    part = pattern.lower()
     names = [name for name in NAMES if name.lower() == part] or [name for name in NAMES if part in name.lower()]
     if not names:
         raise Unusable("\n  ".join([f"--only {pattern} matches nothing. The choices are:", *NAMES]))

@@ -15,6 +15,11 @@ pub(crate) fn root() -> PathBuf {
     Path::new(&here).ancestors().nth(2).expect("the crate is two levels below the root").to_path_buf()
 }
 
+/// Joins words into a line that a shell splits into the same words.
+pub(crate) fn shell_words(words: &[String]) -> String {
+    shlex::try_join(words.iter().map(String::as_str)).expect("the arguments of a command contain no NUL")
+}
+
 /// Runs `command` to completion and returns its standard output. An error includes the program's standard error.
 pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     let done = command.stdin(Stdio::null()).output();

@@ -8,7 +8,7 @@
 //! slow, and sshd drops some logins when more than ten are in progress (`MaxStartups`).
 
 use super::machine::{CleanupGuard, Machine, Provider, Wanted};
-use crate::process::output;
+use crate::process::{output, shell_words};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
@@ -94,8 +94,9 @@ impl Connection {
         let cleanup = CleanupGuard::run(&["rm", "-rf", private.trim()].map(str::to_owned))?;
         let control_path = format!("ControlPath={}/socket", private.trim());
         let folder = format!("/tmp/{tag}-{machine}");
-        let words =
-            ["sh", "-c", HOLDER, "sh", &folder, &MACHINES_PER_CONNECTION.to_string()].map(quoted).join(" ");
+        let words = shell_words(
+            &["sh", "-c", HOLDER, "sh", &folder, &MACHINES_PER_CONNECTION.to_string()].map(str::to_owned),
+        );
         let mut command = ssh(host, &["ControlMaster=yes", "ControlPersist=no", &control_path]);
         let holder = command.arg(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut holder = holder.map_err(|error| format!("ssh: {error}"))?;
@@ -135,11 +136,10 @@ impl Machine for SshMachine {
     }
 
     fn command(&self, words: &[String]) -> Command {
-        let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
         let Connection { host, folder, control_path, .. } = &*self.connection;
         let folder = format!("{folder}/{}", self.place % MACHINES_PER_CONNECTION + 1);
         let mut command = ssh(host, &["ControlMaster=no", control_path]);
-        command.arg(format!("cd {} && exec {}", quoted(&folder), words.join(" ")));
+        command.arg(format!("cd {} && exec {}", shell_words(&[folder]), shell_words(words)));
         command
     }
 }
@@ -173,11 +173,6 @@ fn ssh(host: &Host, options: &[&str]) -> Command {
     let to = if host.ssh.is_empty() { host.address.to_string() } else { host.ssh.clone() };
     command.args(["--", &to]);
     command
-}
-
-/// Quotes a word for the shell.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// The provider for a hosts file.
@@ -267,11 +262,6 @@ impl Provider for Hosts {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn words_are_quoted_for_the_remote_shell() {
-        assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
-    }
 
     #[test]
     fn hosts_are_shared_but_never_between_a_node_and_a_client() {

@@ -2,6 +2,7 @@
 //!
 //! `aws` handles credentials, endpoints and retries. It retries throttled calls with exponential backoff.
 
+use crate::process::shell_words;
 use serde_json::Value;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -68,10 +69,7 @@ pub(super) fn json(words: &[String]) -> Result<Value, String> {
 
 /// Formats a call as a shell command line.
 pub(super) fn shell_line(words: &[String]) -> String {
-    let is_plain =
-        |word: &str| word.chars().all(|each| each.is_ascii_alphanumeric() || "-_.:/=,".contains(each));
-    let quote = |word: &String| if is_plain(word) { word.clone() } else { format!("'{word}'") };
-    format!("aws {}", words.iter().map(quote).collect::<Vec<_>>().join(" "))
+    format!("aws {}", shell_words(words))
 }
 
 /// Returns the last line of an `aws` error, preceded by advice if the error code is known.

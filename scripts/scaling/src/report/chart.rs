@@ -1,6 +1,7 @@
 //! Describes the charts of a report and formats its numbers. The renderers of `scripts/benchmarks` draw the pictures.
 
 use crate::process::{output_for, require, root};
+use html_escape::encode_quoted_attribute as escaped;
 use serde::Serialize;
 use serde_json::json;
 use std::ops::Range;
@@ -93,11 +94,6 @@ pub(super) fn figure(value: f64) -> String {
         text.push(letter);
     }
     text
-}
-
-/// Escapes text for HTML content and quoted attributes.
-pub(super) fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 #[cfg(test)]

@@ -2,11 +2,12 @@
 //! of nodes, cores and clients.
 
 use super::super::findings::{Findings, Step};
-use super::chart::{self, Chart, Kind, Line, escaped};
+use super::chart::{self, Chart, Kind, Line};
 use super::curve::{Curve, Over};
 use super::growth::rates_and_latencies;
 use super::{published, recovery, tables};
 use crate::record::Table;
+use html_escape::encode_quoted_attribute as escaped;
 use std::fmt::Write as _;
 
 /// The stylesheet that all our pages share.
