@@ -52,5 +52,5 @@ pub use disk::DiskDamage;
 pub use runs::{Runs, seeds};
 pub use seeds::for_seeds;
 pub use server::{Client, Say, Server};
-pub use setup::{BrokenGuarantees, Faults, Limits, Setup};
+pub use setup::{BrokenGuarantees, Checks, Faults, Limits, Setup};
 pub use simulation::{DiskImage, Listener, Simulation};

@@ -1,7 +1,7 @@
 //! Runs one test for many seeds. This is the usual entry point for simulation tests.
 
 use crate::seeds::is_single_seed;
-use crate::setup::Checks;
+use crate::trace::Trace;
 use crate::{Faults, Setup, Simulation, for_seeds};
 use core::time::Duration;
 use machine::Service;
@@ -15,7 +15,9 @@ const CAUSES_OF_NONDETERMINISM: &str = "The usual causes are the order of a `Has
 /// `RINGWISE_SEED` selects a single seed and `RINGWISE_SEEDS` selects a different range. See [`for_seeds`].
 #[must_use]
 pub fn seeds(count: u64) -> Runs {
-    Runs { count, setup: Setup::new(()).all_logs(), starts_nodes: true, checks: Checks::default() }
+    let mut setup = Setup::new(()).all_logs();
+    setup.checks.is_strict = false;
+    Runs { count, setup, starts_nodes: true, checks_determinism: false }
 }
 
 /// A builder that configures the simulation in which a test runs, once for each seed. Created by [`seeds()`].
@@ -24,7 +26,7 @@ pub struct Runs {
     count: u64,
     setup: Setup<()>,
     starts_nodes: bool,
-    checks: Checks,
+    checks_determinism: bool,
 }
 
 impl Runs {
@@ -62,23 +64,25 @@ impl Runs {
     /// Makes every panic in a task, a handler or a blocking closure fail the test. By default, such a panic is handled as on real cores:
     /// it is logged, or passed to the task's handle.
     #[must_use]
-    pub fn fail_on_panics(self, fails_on_panics: bool) -> Self {
-        Self { checks: Checks { fails_on_panics, ..self.checks }, ..self }
+    pub fn fail_on_panics(mut self, fails_on_panics: bool) -> Self {
+        self.setup.checks.fails_on_panics = fails_on_panics;
+        self
     }
 
     /// Makes the seed vary the orders that the runtime does not promise: which ready task runs next, which core gets a connection, where
     /// input is cut, and which events overtake others. To that end, some seeds delay packets, messages, cores and the disk by a few
     /// milliseconds, even without [faults](Self::faults). By default, tasks run in the order in which they were woken.
     #[must_use]
-    pub fn vary_order(self, varies_order: bool) -> Self {
-        Self { checks: Checks { varies_order, ..self.checks }, ..self }
+    pub fn vary_order(mut self, varies_order: bool) -> Self {
+        self.setup.checks.varies_order = varies_order;
+        self
     }
 
     /// Runs the first seed twice, and fails the test with the first step that differs. A seed repeats a failure only if the test is
     /// deterministic. A seed that `RINGWISE_SEED` selects runs only once.
     #[must_use]
-    pub fn check_determinism(self, keeps_steps: bool) -> Self {
-        Self { checks: Checks { keeps_steps, ..self.checks }, ..self }
+    pub fn check_determinism(self, checks_determinism: bool) -> Self {
+        Self { checks_determinism, ..self }
     }
 
     /// Runs the test once for each seed.
@@ -89,26 +93,26 @@ impl Runs {
     where
         S::Config: Clone,
     {
-        let mut run = |seed, checks| {
+        let mut run = |seed, keeps_steps| {
             let setup = self.setup.clone().with_config(config.clone());
-            let mut simulation = Simulation::<S>::create(seed, setup, checks, self.starts_nodes);
-            simulation.is_strict = false;
+            let trace = Trace::new(setup.checks).keeping_steps(keeps_steps);
+            let mut simulation = Simulation::<S>::create(seed, trace, setup, self.starts_nodes);
             test(&mut simulation);
             let names: Vec<String> = simulation.node_names().into_iter().map(String::from).collect();
             (core::mem::take(&mut simulation.trace), names)
         };
-        let mut checks = self.checks;
+        let mut runs_twice = self.checks_determinism;
         for_seeds(self.count, |seed| {
-            let (first, names) = run(seed, checks);
-            if checks.keeps_steps && !is_single_seed() {
+            let (first, names) = run(seed, runs_twice);
+            if runs_twice && !is_single_seed() {
                 let names = Vec::from_iter(names.iter().map(String::as_str));
-                if let Some(difference) = first.first_difference(&run(seed, checks).0, &names) {
+                if let Some(difference) = first.first_difference(&run(seed, runs_twice).0, &names) {
                     panic!(
                         "the test is not deterministic: two runs of seed {seed} differ. {difference}{CAUSES_OF_NONDETERMINISM}"
                     );
                 }
             }
-            checks.keeps_steps = false;
+            runs_twice = false;
         });
     }
 }

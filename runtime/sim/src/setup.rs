@@ -1,5 +1,5 @@
-//! The configuration of a simulation: its nodes and cores, their limits, the faults to inject, and the runtime guarantees that the
-//! simulator violates on purpose.
+//! The configuration of a simulation: its nodes and cores, their limits, the faults to inject, the checks, and the runtime
+//! guarantees that the simulator violates on purpose.
 //!
 //! Probabilities are in parts per thousand. A probability of 0 disables the fault. Faults are drawn from a random stream of their own.
 //! Disabling a fault therefore does not change the other streams, such as the workload's, and runs stay comparable.
@@ -19,6 +19,8 @@ pub struct Setup<C> {
     pub limits: Limits,
     /// The faults to inject.
     pub faults: Faults,
+    /// The mistakes of a service that the simulator looks for.
+    pub checks: Checks,
     /// The guarantees that the simulator violates on purpose.
     pub lies: BrokenGuarantees,
     /// How much virtual time `run_until` waits before it fails the test.
@@ -37,6 +39,7 @@ impl<C> Setup<C> {
             config,
             limits: Limits::default(),
             faults: Faults::none(),
+            checks: Checks::default(),
             lies: BrokenGuarantees::none(),
             patience: Duration::from_secs(60),
             all_logs: false,
@@ -45,8 +48,8 @@ impl<C> Setup<C> {
 
     /// Replaces the service configuration, which may change its type.
     pub(crate) fn with_config<D>(self, config: D) -> Setup<D> {
-        let Self { nodes, cores, config: _, limits, faults, lies, patience, all_logs } = self;
-        Setup { nodes, cores, config, limits, faults, lies, patience, all_logs }
+        let Self { nodes, cores, config: _, limits, faults, checks, lies, patience, all_logs } = self;
+        Setup { nodes, cores, config, limits, faults, checks, lies, patience, all_logs }
     }
 
     /// Sets the number of nodes.
@@ -271,7 +274,7 @@ impl Faults {
 }
 
 /// Deliberate violations of the runtime's guarantees. Use them to check that a test fails when a guarantee that it
-/// relies on is broken. Each field is a probability in parts per thousand.
+/// relies on is broken. Each integer is a probability in parts per thousand.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BrokenGuarantees {
     /// The probability that a write to the log is reported as durable although a power cut would lose the data.
@@ -287,14 +290,29 @@ pub struct BrokenGuarantees {
     pub wrong_byte: u64,
     /// The probability, per turn, that timers fire up to 50 ms early.
     pub early_timer: u64,
+    /// Whether a node starts although its disk has lost durable data.
+    pub ignores_watermarks: bool,
+    /// Whether `Context::is_snapshot_needed` stays `false` when the disk fills up.
+    pub never_requests_snapshots: bool,
 }
 
 impl BrokenGuarantees {
     /// Returns whether any guarantee is broken.
     #[must_use]
     pub fn any(&self) -> bool {
-        let Self { unsynced, unchecked, swap_lane, lose_tell, wrong_byte, early_timer } = *self;
+        let Self {
+            unsynced,
+            unchecked,
+            swap_lane,
+            lose_tell,
+            wrong_byte,
+            early_timer,
+            ignores_watermarks,
+            never_requests_snapshots,
+        } = *self;
         unsynced + unchecked + swap_lane + lose_tell + wrong_byte + early_timer > 0
+            || ignores_watermarks
+            || never_requests_snapshots
     }
 
     /// Keeps all guarantees.
@@ -304,17 +322,27 @@ impl BrokenGuarantees {
     }
 }
 
-/// The optional checks of [`Runs`](crate::Runs). They are not in [`Setup`], because a released struct cannot gain fields.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Checks {
-    pub(crate) fails_on_panics: bool,
-    pub(crate) varies_order: bool,
-    /// Whether the trace keeps all steps, so that two runs can be compared.
-    pub(crate) keeps_steps: bool,
+/// The mistakes of a service that the simulator looks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Checks {
+    /// Whether the test fails when a service breaks a rule that the reactor does not enforce: one event sends more than
+    /// [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or a record is appended after `DiskFull`. The default is `true`, but
+    /// [`seeds`](crate::seeds()) turns it off.
+    pub is_strict: bool,
+    /// See [`Runs::fail_on_panics`](crate::Runs::fail_on_panics). The default is `false`.
+    pub fails_on_panics: bool,
+    /// See [`Runs::vary_order`](crate::Runs::vary_order). The default is `false`.
+    pub varies_order: bool,
+}
+
+impl Default for Checks {
+    fn default() -> Self {
+        Self { is_strict: true, fails_on_panics: false, varies_order: false }
+    }
 }
 
 impl Checks {
-    /// Naming each poll takes time, so only the strict tests do it.
+    /// Returns whether the trace names each poll of a task. That takes time, so only the checks that concern tasks enable it.
     pub(crate) fn traces_tasks(self) -> bool {
         self.fails_on_panics || self.varies_order
     }

@@ -41,7 +41,7 @@ use crate::file_system::FileSystem;
 use crate::link::Links;
 use crate::net::Wire;
 use crate::server::Server;
-use crate::setup::{Checks, Setup};
+use crate::setup::Setup;
 use crate::timer_waker::WokenTimer;
 use crate::trace::{Step, Trace};
 use crate::udp::UdpSockets;
@@ -87,15 +87,9 @@ pub struct Simulation<S: Service> {
     counts: Counts,
     rngs: RandomStreams,
     faults_stopped: bool,
-    /// Two guarantees that a test can break. They are not in `BrokenGuarantees`, because a released struct cannot gain fields.
-    checks_watermarks: bool,
-    requests_snapshots: bool,
     /// The node and the message of each call of `Context::fail`. This is `None` until the test calls `allow_failures`. While it is `None`,
     /// a call of `Context::fail` fails the test.
     failures: Option<Vec<(NodeId, String)>>,
-    /// Whether the test fails when a service breaks a rule that the reactor does not enforce, such as `FANOUT_MAX`.
-    pub(crate) is_strict: bool,
-    checks: Checks,
 }
 
 /// The independent random streams derived from the seed.
@@ -203,22 +197,20 @@ struct Core<S: Service> {
 impl<S: Service> Simulation<S> {
     /// Creates a simulation in which every core has started and every listener requested during startup is bound.
     ///
-    /// A simulation created by this function is stricter than the reactor, and stricter than a simulation created by
-    /// [`seeds`](crate::seeds()). It panics when one event sends more than [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service
-    /// appends a record after `DiskFull`.
+    /// By default, it is [stricter](crate::Checks::is_strict) than the reactor, and than a simulation created by [`seeds`](crate::seeds()).
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
-        Self::create(seed, setup, Checks::default(), true)
+        Self::create(seed, Trace::new(setup.checks), setup, true)
     }
 
     /// Like [`new`](Self::new), but no node runs until the test starts it with [`restart`](Self::restart). Neither random
     /// faults nor [`stop_faults`](Self::stop_faults) start a node for the first time.
     #[must_use]
     pub fn stopped(seed: u64, setup: Setup<S::Config>) -> Self {
-        Self::create(seed, setup, Checks::default(), false)
+        Self::create(seed, Trace::new(setup.checks), setup, false)
     }
 
-    pub(crate) fn create(seed: u64, setup: Setup<S::Config>, checks: Checks, starts_nodes: bool) -> Self {
+    pub(crate) fn create(seed: u64, trace: Trace, setup: Setup<S::Config>, starts_nodes: bool) -> Self {
         // An earlier run on this thread may have caught a panic.
         let _ = machine::take_caught_panic();
         assert!(setup.nodes > 0 && setup.cores > 0, "a simulation needs at least one node and one core");
@@ -238,18 +230,14 @@ impl<S: Service> Simulation<S> {
             scripts: None,
             work_duration: WORK_DURATION,
             datagram_faults: (setup.faults.lose_dial, setup.faults.lose_dial),
-            trace: Trace::new(checks),
+            trace,
             counts: Counts::new(),
             rngs: RandomStreams::new(seed),
             faults_stopped: false,
-            checks_watermarks: true,
-            requests_snapshots: true,
             failures: None,
-            is_strict: true,
-            checks,
             setup,
         };
-        if checks.varies_order {
+        if simulation.setup.checks.varies_order {
             variation::vary_timing(&mut simulation.setup.faults, simulation.rngs.seed.stream("timing"));
         }
         for node in 0..simulation.setup.nodes {
@@ -320,7 +308,6 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Returns the name of each node.
-    #[doc(hidden)]
     #[must_use]
     pub fn node_names(&self) -> Vec<&str> {
         self.nodes.iter().map(|node| &*node.name).collect()

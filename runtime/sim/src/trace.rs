@@ -68,11 +68,12 @@ pub(crate) struct Trace {
 
 impl Trace {
     pub(crate) fn new(checks: Checks) -> Self {
-        Self {
-            has_tasks: checks.traces_tasks(),
-            earlier: checks.keeps_steps.then(Vec::new),
-            ..Self::default()
-        }
+        Self { has_tasks: checks.traces_tasks(), ..Self::default() }
+    }
+
+    /// Sets whether the trace keeps all steps, so that two runs can be compared.
+    pub(crate) fn keeping_steps(self, keeps_steps: bool) -> Self {
+        Self { earlier: keeps_steps.then(Vec::new), ..self }
     }
 
     pub(crate) fn step(&mut self, step: Step) {

@@ -253,7 +253,7 @@ impl<S: Service> Simulation<S> {
             let has_room = context.conns.len() < max || context.node_listeners.contains(listener);
             is_chosen && !context.draining && has_room
         });
-        if self.checks.varies_order {
+        if self.setup.checks.varies_order {
             return self.rngs.schedule.pick(&Vec::from_iter(open.copied())).copied();
         }
         open.min_by_key(|(core, _)| cores[core.index()].context.conns.len()).copied()

@@ -7,7 +7,6 @@ use machine::{CoreId, NodeId, Service};
 
 impl<S: Service> Simulation<S> {
     /// Returns the bytes that count towards the buffer budget of a running node.
-    #[doc(hidden)]
     #[must_use]
     pub fn buffered_bytes(&self, node: NodeId) -> usize {
         self.node(node).cores.iter().map(|core| core.context.budget.charged_bytes()).sum()

@@ -98,7 +98,6 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Like [`connect`](Self::connect), but `Context::user` reports `user` instead of `User::Own`.
-    #[doc(hidden)]
     #[track_caller]
     pub fn connect_as(&mut self, node: NodeId, listener: impl Into<Listener>, user: User) -> Client {
         let client = self.connect(node, listener);

@@ -38,7 +38,7 @@ impl<S: Service> Simulation<S> {
                 self.deliver_child_event((node, core), child, event, pipes)
             }
             CoreReport::Stored(event) => {
-                let is_strict = self.is_strict;
+                let is_strict = self.setup.checks.is_strict;
                 let log = &mut self.core_mut(node, core).context.log;
                 let (name, upto) = match event {
                     StorageEvent::LogDurable(upto) => {

@@ -34,15 +34,15 @@ impl<S: Service> Simulation<S> {
         true
     }
 
-    /// Breaks a guarantee of the runtime, to show that a test depends on it: nodes start with whatever their damaged disks still hold.
-    #[doc(hidden)]
+    /// Sets [`BrokenGuarantees::ignores_watermarks`](crate::BrokenGuarantees::ignores_watermarks) from now on.
     pub fn ignore_watermarks(&mut self) {
-        self.checks_watermarks = false;
+        self.setup.lies.ignores_watermarks = true;
     }
 
     /// Reports a failure and returns `true` if one of the node's logs has lost durable data.
     pub(super) fn refuse_if_damaged(&mut self, node: NodeId) -> bool {
-        let short = self.node(node).kept.iter().position(|log| self.checks_watermarks && log.is_short());
+        let short =
+            self.node(node).kept.iter().position(|log| !self.setup.lies.ignores_watermarks && log.is_short());
         let Some(core) = short else { return false };
         let why = format!("the log of core {core} has lost durable data");
         assert!(self.failures.is_some(), "{node:?} refused to start: {why}");

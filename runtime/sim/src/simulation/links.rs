@@ -45,7 +45,6 @@ impl<S: Service> Simulation<S> {
     }
 
     /// From now on, two nodes have no link while a core of either has set the other's address to `None`. Any address restores the link.
-    #[doc(hidden)]
     pub fn follow_node_addresses(&mut self) {
         self.links.follows_addresses = true;
     }

@@ -126,7 +126,7 @@ impl<S: Service> Simulation<S> {
     /// file. Recoveries and compactions do that, and are too brief for a random time to hit them.
     fn plan_aimed_crash(&mut self, node: NodeId) {
         let rng = &mut self.rngs.faults;
-        if self.checks.varies_order && rng.below(2) == 0 {
+        if self.setup.checks.varies_order && rng.below(2) == 0 {
             let changes = 1 + (rng.below(CHANGES_BEFORE_CRASH_MAX) >> rng.below(7));
             self.node_mut(node).changes_before_crash = changes;
         }

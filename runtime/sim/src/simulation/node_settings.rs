@@ -18,7 +18,6 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Adds a node that other nodes reach by this host name. It is down until [`restart`](Self::restart).
-    #[doc(hidden)]
     pub fn add_named_node(&mut self, name: &str) -> NodeId {
         let node = NodeId(self.setup.nodes);
         self.setup.nodes = node.0.checked_add(1).expect("there are too many nodes");
@@ -28,7 +27,6 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Makes a node the one that runs the test. Random faults then affect only its connections.
-    #[doc(hidden)]
     pub fn spare_node(&mut self, node: NodeId, name: &str) {
         self.node_mut(node).is_spared = true;
         self.name_node(node, name);

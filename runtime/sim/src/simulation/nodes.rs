@@ -100,7 +100,7 @@ impl<S: Service> Simulation<S> {
             generation,
             buffered_bytes: SharedTotal::default(),
             woken_timers: self.woken_timers.0.clone(),
-            checks: self.checks,
+            checks: self.setup.checks,
         };
         let reader = self.log_reader(node);
         let mut cores = Vec::new();
@@ -257,12 +257,12 @@ impl<S: Service> Simulation<S> {
     fn down(&mut self, node: NodeId, power: bool) {
         self.interrupt_disk(node, power);
         if !self.node(node).alive {
-            if power && self.checks.traces_tasks() {
+            if power && self.setup.checks.traces_tasks() {
                 self.note(None, "power cut", u64::from(node.0), 0);
             }
             return;
         }
-        let end = if self.checks.traces_tasks() && self.drained(node) { "exit" } else { "kill" };
+        let end = if self.setup.checks.traces_tasks() && self.drained(node) { "exit" } else { "kill" };
         self.note(None, if power { "power cut" } else { end }, u64::from(node.0), 0);
         let found = self.node_mut(node);
         found.alive = false;
@@ -324,7 +324,6 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Sends SIGTERM to a node whose service delays its shutdown.
-    #[doc(hidden)]
     pub fn signal_termination(&mut self, node: NodeId) {
         for core in self.core_ids(node) {
             self.core_mut(node, core).context.reports.push_back(CoreReport::TerminationSignal);

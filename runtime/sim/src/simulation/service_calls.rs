@@ -62,7 +62,7 @@ impl<S: Service> Simulation<S> {
         event(&mut found.shard, &mut found.context);
         let fanout = found.context.fanout;
         assert!(
-            !self.is_strict || fanout <= FANOUT_MAX,
+            !self.setup.checks.is_strict || fanout <= FANOUT_MAX,
             "one event sent {fanout} messages on {core:?} of {node:?}, more than FANOUT_MAX ({FANOUT_MAX})"
         );
         if let Some(event) = timed_as {
@@ -78,7 +78,7 @@ impl<S: Service> Simulation<S> {
 
     /// Fails the test if the service has caught a panic, and the test has asked for that.
     pub(super) fn check_for_panic(&self, node: NodeId) {
-        if self.checks.fails_on_panics
+        if self.setup.checks.fails_on_panics
             && let Some(message) = machine::take_caught_panic()
         {
             fail_test(format!("code on {} panicked: {message}", self.node(node).name));
@@ -108,7 +108,7 @@ impl<S: Service> Simulation<S> {
             Request::BlobStore(request) => self.request_blob(node, core, request),
             Request::Resolve(ticket, host) => self.resolve(node, core, ticket, host),
             Request::File(ticket, request) => {
-                if self.checks.traces_tasks() {
+                if self.setup.checks.traces_tasks() {
                     self.trace.part(
                         self.time,
                         (node, core),
@@ -142,7 +142,7 @@ impl<S: Service> Simulation<S> {
             Request::Fail(why) if self.failures.is_some() => {
                 self.schedule_on(node, self.time, NodeEvent::Fails(why))
             }
-            Request::Fail(why) if self.checks.traces_tasks() => {
+            Request::Fail(why) if self.setup.checks.traces_tasks() => {
                 fail_test(format!("{} has failed: {why}", self.node(node).name))
             }
             Request::Fail(why) => panic!("{core:?} of {node:?} failed: {why}"),

@@ -11,7 +11,6 @@ const HEARTBEAT_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl<S: Service> Simulation<S> {
     /// Keeps one core of a running node busy for `span`, as a long event would. Unlike a [paused](Self::pause) core, it sends heartbeats.
-    #[doc(hidden)]
     pub fn stall_core(&mut self, node: NodeId, core: CoreId, span: Duration) {
         self.note(Some((node, core)), "core stalls", 0, machine::time::nanos(span));
         self.hold_core(node, core, self.time + span);

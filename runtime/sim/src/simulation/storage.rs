@@ -126,7 +126,7 @@ impl<S: Service> Simulation<S> {
 
     /// Decides whether a core's log needs a snapshot. The cores that write logs have equal shares of the free space.
     fn measure_space(&mut self, node: NodeId, core: CoreId) {
-        if self.requests_snapshots {
+        if !self.setup.lies.never_requests_snapshots {
             let writers = self.node(node).cores.iter().filter(|core| core.shard.appends_records()).count();
             let free = self.setup.limits.disk_max.saturating_sub(self.used_bytes(node));
             self.core_mut(node, core).context.log.measured(free / writers.max(1) as u64);
@@ -178,10 +178,9 @@ impl<S: Service> Simulation<S> {
         self.setup.limits.disk_max = bytes;
     }
 
-    /// Breaks a guarantee of the runtime, to show that a test depends on it: `Context::is_snapshot_needed` no longer becomes `true`.
-    #[doc(hidden)]
+    /// Sets [`BrokenGuarantees::never_requests_snapshots`](crate::BrokenGuarantees::never_requests_snapshots) from now on.
     pub fn never_request_snapshots(&mut self) {
-        self.requests_snapshots = false;
+        self.setup.lies.never_requests_snapshots = true;
     }
 
     /// Makes the node's disk full.

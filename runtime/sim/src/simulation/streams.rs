@@ -66,7 +66,7 @@ impl<S: Service> Simulation<S> {
         // The `reset` fault does not apply to the pipes of child processes.
         let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
         let size = if self.inject_fault(self.setup.faults.cut, "fault: cut packet") {
-            draw_cut(available.min(PACKET_MAX), self.checks.varies_order, &mut self.rngs.network)
+            draw_cut(available.min(PACKET_MAX), self.setup.checks.varies_order, &mut self.rngs.network)
         } else {
             available.min(PACKET_MAX)
         };

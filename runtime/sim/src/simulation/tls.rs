@@ -71,7 +71,6 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Makes all TLS listeners and mock servers select this application protocol (ALPN) if a dial offers it.
-    #[doc(hidden)]
     pub fn support_protocol(&mut self, protocol: &str) {
         self.tls.protocols.insert(protocol.into());
     }

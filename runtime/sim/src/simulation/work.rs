@@ -54,7 +54,7 @@ impl<S: Service> Simulation<S> {
             let duration = Duration::from_nanos(draw_work_nanos(
                 nanos(shortest),
                 nanos(longest),
-                self.checks.varies_order,
+                self.setup.checks.varies_order,
                 rng,
             ));
             self.schedule_on(node, self.time + duration, NodeEvent::WorkEnds(core, ticket, work));

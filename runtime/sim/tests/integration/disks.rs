@@ -2,6 +2,7 @@
 
 use machine::{ConnId, Context, CoreId, Input, LogPosition, NodeId, Recovered, Service, StorageEvent};
 use sim::{DiskDamage, Setup, Simulation};
+use std::assert_matches;
 use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
@@ -88,6 +89,6 @@ fn unfinished_snapshot_takes_up_space_until_it_is_aborted() {
         let sim = run_and_kill(false, disk_bytes);
         let events = &sim.shard(NODE, CoreId(0)).events;
         assert_eq!(events.contains(&StorageEvent::SnapshotAborted), is_aborted);
-        assert!(matches!(events.last(), Some(StorageEvent::LogDurable(_))), "{events:?}");
+        assert_matches!(events.last(), Some(StorageEvent::LogDurable(_)), "{events:?}");
     }
 }

@@ -8,6 +8,7 @@ use machine::{
     Address, ConnId, Context, Dial, DisconnectReason, Input, Instant, Metrics, NodeId, Opened, Service,
 };
 use sim::{Client, Counts, Faults, Limits, Say, Server as Script, Setup, Simulation, for_seeds};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -273,6 +274,6 @@ fn refused_real() {
     client.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     // The connection may end with either a close or a reset.
     let end = client.read(&mut [0]).map_err(|error| error.kind());
-    assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+    assert_matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset));
     assert!(server.stop(), "the server did not exit successfully");
 }
