@@ -13,12 +13,10 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod clock_steps;
 pub mod hash;
 pub mod placement;
 pub mod queue;
-mod released;
 pub mod ring;
 pub mod slot;
 pub mod table;
@@ -27,4 +25,4 @@ pub use placement::{Placement, Refused};
 pub use queue::Queue;
 pub use ring::{Member, Ring};
 pub use slot::{Slot, SlotSet};
-pub use table::{Entry, Expired, Expiry, Policy, Set, Table, Track, Tracking, Value, View};
+pub use table::{Entry, Expired, Expiry, Policy, Set, Table, Tracking, Value, View};

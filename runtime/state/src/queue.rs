@@ -19,8 +19,6 @@ pub mod keys;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::released::queue::*;
 use arrivals::Arrivals;
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -208,7 +206,6 @@ impl<H: Copy + Eq> Queue<H> {
     }
 
     /// Gives an item a fixed place in its priority: whenever it is ready, it is taken before all items with a higher `arrival`.
-    #[doc(hidden)]
     pub fn set_arrival(&mut self, item: Key, arrival: u64) {
         let Some(&Item { line, state, .. }) = self.items.get(item) else { return };
         if state == State::Ready {
@@ -223,7 +220,6 @@ impl<H: Copy + Eq> Queue<H> {
     }
 
     /// Returns the value that [`set_arrival`](Self::set_arrival) has set.
-    #[doc(hidden)]
     #[must_use]
     pub fn arrival(&self, item: Key) -> Option<u64> {
         self.items.get(item)?.arrival

@@ -2,6 +2,7 @@
 
 use super::*;
 use machine::{Rng, Seed, WallTime};
+use std::assert_matches;
 
 const POLICY: RetryPolicy =
     RetryPolicy { attempts_max: 3, pause: Duration::from_nanos(10), pause_max: Duration::from_nanos(25) };
@@ -76,7 +77,7 @@ fn item_that_used_all_attempts_is_dead_until_revived() {
     assert_eq!(queue.take(0), None);
     assert!(queue.revive(item) && !queue.revive(item));
     assert_eq!(queue.take(0).map(|lease| lease.attempt), Some(4));
-    assert!(matches!(queue.lost(item, 4, 0, &POLICY, at(0)), Lost::Again(_)));
+    assert_matches!(queue.lost(item, 4, 0, &POLICY, at(0)), Lost::Again(_));
 }
 
 #[test]
@@ -133,8 +134,8 @@ fn postponing_does_not_use_up_attempts() {
         assert_eq!((queue.take(0), queue.tried(item)), (None, 0));
     }
     queue.wake(at(1000));
-    assert!(matches!(queue.take(0), Some(Lease { attempt: 6, .. })));
-    assert!(matches!(queue.lost(item, 6, 0, &POLICY, at(1000)), Lost::Again(_)));
+    assert_matches!(queue.take(0), Some(Lease { attempt: 6, .. }));
+    assert_matches!(queue.lost(item, 6, 0, &POLICY, at(1000)), Lost::Again(_));
 }
 
 #[test]

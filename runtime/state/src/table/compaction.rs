@@ -74,7 +74,6 @@ impl Default for Compactor {
 
 impl Compactor {
     /// Takes over tables from other compactors, which estimated their [`waste`](Self::waste).
-    #[doc(hidden)]
     #[must_use]
     pub fn inherit<'a>(tables: impl Iterator<Item = &'a Table>, waste: usize) -> Self {
         let mut compactor = Self { inherited: waste, ..Self::default() };
@@ -83,7 +82,6 @@ impl Compactor {
     }
 
     /// Estimates the free bytes in partly used pages. The estimate ignores the work of a pass until the pass has ended.
-    #[doc(hidden)]
     #[must_use]
     pub const fn waste(&self) -> usize {
         self.waste
@@ -145,7 +143,6 @@ impl Compactor {
 
 impl Table {
     /// The sum of all growth and shrinkage of the table, in bytes. It wraps around.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub const fn turnover(&self) -> usize {

@@ -39,7 +39,6 @@ impl<'a> Content<'a> {
 }
 
 /// Everything that a table stores about an entry besides its key and its value.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Attributes {
     pub(super) tag: u8,

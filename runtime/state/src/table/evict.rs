@@ -21,7 +21,7 @@ pub enum Policy {
     NoEviction,
     /// Evicts the least recently used entry (`allkeys-lru`).
     AllKeysLru,
-    /// Evicts the least frequently used entry (`allkeys-lfu`). Requires [`Track::Frequency`](super::Track::Frequency).
+    /// Evicts the least frequently used entry (`allkeys-lfu`). Requires [`Tracking::Frequency`](super::Tracking::Frequency).
     AllKeysLfu,
     /// Evicts a random entry (`allkeys-random`).
     AllKeysRandom,
@@ -37,7 +37,6 @@ pub enum Policy {
 
 impl Policy {
     /// Returns the number of samples that one eviction compares, given the number that is `configured`.
-    #[doc(hidden)]
     #[must_use]
     pub fn samples(self, configured: usize) -> usize {
         match self {
@@ -51,7 +50,6 @@ impl Policy {
     }
 
     /// Returns the score of an entry, or `None` if the policy may not evict it. The entry with the highest score should be evicted first.
-    #[doc(hidden)]
     #[must_use]
     pub fn score(self, entry: &Entry<'_>, now: WallTime) -> Option<u64> {
         self.score_of(entry.usage, entry.track, entry.expiry, now)
@@ -124,8 +122,7 @@ impl Table {
     }
 
     /// Returns a uniformly random entry among those that the policy may evict.
-    #[doc(hidden)]
-    pub fn sample_for(&self, policy: Policy, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
+    fn sample_for(&self, policy: Policy, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
         self.draw(policy.scope()?, rng)
     }
 

@@ -1,7 +1,7 @@
 //! Tests that sampling is uniform and terminates, and that each eviction policy picks the right entries.
 
 use super::*;
-use crate::table::{Expiry, Track, Value};
+use crate::table::{Expiry, Tracking, Value};
 use machine::Seed;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,9 +140,9 @@ fn volatile_ttl_spares_entries_whose_expiry_was_postponed() {
 }
 
 /// Stores 4,000 entries, reads half of them and then evicts 1,000. Returns how many of the evicted entries had been read.
-fn mistakes_per_mille(track: Track, policy: Policy) -> usize {
+fn mistakes_per_mille(track: Tracking, policy: Policy) -> usize {
     let mut table = Table::new(&mut Seed::new(1).stream("keys"));
-    table.track(track);
+    table.set_tracking(track);
     for number in 0..4_000u32 {
         table.set(slot(number % 50), &number.to_le_bytes(), Value::Bytes(b"v"), Expiry::Never, START);
     }
@@ -165,7 +165,7 @@ fn mistakes_per_mille(track: Track, policy: Policy) -> usize {
 fn lru_and_lfu_keep_used_entries() {
     // Random eviction picks a used entry half of the time. LRU and LFU pick one only if all five samples are used
     // entries, which initially happens in 1 of 32 cases.
-    assert!(mistakes_per_mille(Track::Recency, Policy::AllKeysLru) < 90);
-    assert!(mistakes_per_mille(Track::Frequency, Policy::AllKeysLfu) < 90);
-    assert!(mistakes_per_mille(Track::Recency, Policy::AllKeysRandom) > 400);
+    assert!(mistakes_per_mille(Tracking::Recency, Policy::AllKeysLru) < 90);
+    assert!(mistakes_per_mille(Tracking::Frequency, Policy::AllKeysLfu) < 90);
+    assert!(mistakes_per_mille(Tracking::Recency, Policy::AllKeysRandom) > 400);
 }

@@ -320,6 +320,7 @@ impl LargeEntries {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn keys_of_short_and_long_lengths_are_separated_from_their_values() {
@@ -327,7 +328,7 @@ mod tests {
             let key = vec![LONG_KEY; length];
             let mut large = Large::new(&key, Body::Bytes(Value::Bytes(b"value")));
             assert_eq!(large.key(), key);
-            assert!(matches!(large.value(), View::Bytes(b"value")));
+            assert_matches!(large.value(), View::Bytes(b"value"));
             assert_eq!(large.value_mut().as_deref(), Some(&b"value"[..]));
         }
     }

@@ -34,10 +34,7 @@ mod span;
 mod usage;
 mod walk;
 
-#[doc(hidden)]
-pub use crate::released::table::*;
 pub use compaction::Compactor;
-#[doc(hidden)]
 pub use content::Attributes;
 pub use content::{Content, Detached, TAG_MAX};
 pub use entry::{ENTRY_OVERHEAD, Entry, Object, Value, View};
@@ -46,9 +43,8 @@ pub use evict::Policy;
 pub use place::Place;
 pub use prefetch::{PREFETCH_MAX, Warming};
 pub use relocation::{Relocator, purge_free_pages};
-#[doc(hidden)]
 pub use sampling::Sample;
-pub use usage::{Track, Tracking};
+pub use usage::Tracking;
 pub use walk::Expired;
 
 use crate::slot::Slot;
@@ -139,11 +135,6 @@ impl Table {
 
     /// Selects whether accesses record recency or frequency. Call this at startup. A later change invalidates the usage data recorded so
     /// far, so eviction makes poor choices for a few minutes.
-    pub fn track(&mut self, track: Track) {
-        self.set_tracking(track.into());
-    }
-
-    #[doc(hidden)]
     pub fn set_tracking(&mut self, tracking: Tracking) {
         self.track = tracking;
     }

@@ -86,7 +86,6 @@ impl Table {
     }
 
     /// Like [`put`](Self::put), for a copy of an entry that keeps its attributes.
-    #[doc(hidden)]
     pub fn put_copy(
         &mut self,
         (location, key): (EntryLocation, &[u8]),
@@ -114,7 +113,6 @@ impl Table {
 
     /// Overwrites or extends a value from `offset` on, and fills any gap with zeros. Returns false, and changes nothing, if the value must
     /// be stored again with [`put`](Self::put) instead.
-    #[doc(hidden)]
     pub fn patch(&mut self, place: Place, offset: usize, bytes: &[u8]) -> bool {
         if let Some(part) =
             self.bytes_mut(place).and_then(|value| value.get_mut(offset..offset + bytes.len()))

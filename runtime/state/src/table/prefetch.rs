@@ -33,21 +33,18 @@ fn due_along(count: usize) -> [usize; 3] {
 
 impl Warming {
     /// Like [`Table::warm_along`], for keys in several tables.
-    #[doc(hidden)]
     #[inline]
     pub fn advance(&mut self, keys: &[(&Table, EntryLocation)]) {
         self.run_stages(|key| keys[key], due_along(keys.len()));
     }
 
     /// Like [`Table::warm_rest`], for keys in several tables.
-    #[doc(hidden)]
     #[inline]
     pub fn finish(self, keys: &[(&Table, EntryLocation)]) {
         self.run_all(keys.len(), |key| keys[key]);
     }
 
     /// Like [`finish`](Self::finish), for `count` keys that `key` returns by their index.
-    #[doc(hidden)]
     #[inline]
     pub fn run_all<'t>(mut self, count: usize, key: impl Fn(usize) -> (&'t Table, EntryLocation)) {
         self.run_stages(key, [count.min(PREFETCH_MAX); 3]);

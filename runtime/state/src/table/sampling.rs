@@ -32,7 +32,6 @@ struct Draw {
 
 impl Table {
     /// Draws a uniformly random entry that the policy may evict from each of the tables, and returns it with the table's label.
-    #[doc(hidden)]
     pub fn sample_each<'t, L: Copy>(
         mut tables: Vec<(L, &'t Self)>,
         policy: Policy,
@@ -60,7 +59,6 @@ impl Table {
     }
 
     /// Returns the [score](Policy::score) of the entry that is now at a sample's position.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn score_sample(&self, sample: Sample, policy: Policy, now: WallTime) -> Option<u64> {
@@ -69,14 +67,12 @@ impl Table {
     }
 
     /// Returns the entry that is now at a sample's position.
-    #[doc(hidden)]
     #[must_use]
     pub fn sampled_entry(&self, sample: Sample) -> Option<(Slot, Entry<'_>)> {
         self.segment_with(sample).map(|_| self.entry(sample.segment, sample.at.into()))
     }
 
     /// Prefetches the memory that is needed to remove these entries.
-    #[doc(hidden)]
     pub fn prefetch_samples<'t>(samples: impl Iterator<Item = (&'t Self, Sample)>) {
         let entries: Vec<_> = samples
             .filter_map(|(table, sample)| Some((table.segment_with(sample)?, usize::from(sample.at))))

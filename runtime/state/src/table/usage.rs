@@ -8,34 +8,15 @@ use machine::{Rng, WallTime};
 
 /// The usage data that is recorded on each access to an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Track {
+pub enum Tracking {
     /// The second of the last access.
     #[default]
     Recency,
     /// The minute of the last access and an approximate access count.
     Frequency,
-}
-
-/// [`Track`] with the choices that were added after its release.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Tracking {
-    #[default]
-    Recency,
-    Frequency,
     /// The time of the last access and the number of accesses, up to three. The LRU policies then divide an entry's idle time by a weight
     /// that grows with that number, so entries that a scan has touched once are evicted before entries that were used repeatedly.
     WeightedRecency,
-}
-
-impl From<Track> for Tracking {
-    fn from(track: Track) -> Self {
-        match track {
-            Track::Recency => Self::Recency,
-            Track::Frequency => Self::Frequency,
-        }
-    }
 }
 
 /// With `Tracking::WeightedRecency`, time is measured in eighths of a second, so that the keys of one scan differ in age.

@@ -90,7 +90,6 @@ impl Table {
     }
 
     /// Visits the entries whose keys `is_wanted` accepts, even expired ones, in the order of a scan. Returns false as soon as `visit` does.
-    #[doc(hidden)]
     pub fn select(
         &self,
         is_wanted: impl Fn(&[u8]) -> bool,
