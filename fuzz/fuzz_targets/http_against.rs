@@ -16,7 +16,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use wire::Outcome;
-use wire::http::{Body, Fault, Limits, RequestReader};
+use wire::http::{Body, ParseError, Limits, RequestReader};
 
 /// The number of polls within which hyper must finish. Its input never blocks.
 const POLLS_MAX: usize = 10_000;
@@ -100,7 +100,7 @@ fn theirs(bytes: &[u8]) -> Vec<ParsedRequest> {
 }
 
 /// Returns the requests that our parser finds, its error if any, and whether the connection is persistent.
-fn ours(bytes: &[u8]) -> (Vec<ParsedRequest>, Option<Fault>, bool) {
+fn ours(bytes: &[u8]) -> (Vec<ParsedRequest>, Option<ParseError>, bool) {
     let limits = Limits::default();
     let (mut reader, mut at, mut all) = (RequestReader::new(limits), 0, Vec::new());
     while at < bytes.len() {
@@ -138,31 +138,31 @@ fn ours(bytes: &[u8]) -> (Vec<ParsedRequest>, Option<Fault>, bool) {
 }
 
 /// Returns whether our parser is deliberately stricter than hyper about this fault.
-fn is_stricter(fault: Fault) -> bool {
+fn is_stricter(fault: ParseError) -> bool {
     matches!(
         fault,
         // RFC 9112 section 2.2 allows accepting a bare LF, but implementations disagree on how.
-        Fault::BareLineFeed
+        ParseError::BareLineFeed
         // hyper leaves it to the application to check the Host header and the form of the request target. RFC 9112 section 3.2 requires a
         // 400 response if Host is missing, repeated or invalid.
-        | Fault::HostMissing | Fault::HostRepeated | Fault::HostInvalid | Fault::TargetForm
+        | ParseError::HostMissing | ParseError::HostRepeated | ParseError::HostInvalid | ParseError::TargetForm
         // hyper strips a `#fragment` from the request target, and accepts bytes above 0x7f as UTF-8.
-        | Fault::TargetByte
+        | ParseError::TargetByte
         // hyper accepts a repeated Content-Length if all values are equal (allowed by RFC 9112 section 6.3).
-        | Fault::LengthRepeated
+        | ParseError::LengthRepeated
         // If both headers are present, hyper uses Transfer-Encoding and drops Content-Length. RFC 9112 section 6.3
         // allows this, but warns against it.
-        | Fault::LengthAndCoding
+        | ParseError::LengthAndCoding
         // hyper checks only the last coding in Transfer-Encoding, and passes the body on with the other codings still applied.
-        | Fault::CodingUnknown | Fault::CodingRepeated
+        | ParseError::CodingUnknown | ParseError::CodingRepeated
         // hyper answers `Expect: 100-continue`, and leaves other values of Expect to the application.
-        | Fault::Expectation
+        | ParseError::Expectation
         // hyper accepts whitespace between a chunk's size and the end of the line.
-        | Fault::ChunkSize
+        | ParseError::ChunkSize
         // hyper does not validate chunk extensions, and only limits their total size to 16 KiB.
-        | Fault::ChunkExtension | Fault::ChunkLineTooLong
+        | ParseError::ChunkExtension | ParseError::ChunkLineTooLong
         // hyper has different limits.
-        | Fault::MethodTooLong
+        | ParseError::MethodTooLong
     )
 }
 

@@ -19,7 +19,6 @@ mod request;
 mod response;
 mod url;
 
-#[doc(hidden)]
 pub use blocking::BlockingResponse;
 pub use config::ClientConfig;
 pub use decoder::ResponseDecoder;

@@ -58,7 +58,6 @@ impl<K: Copy + Ord> FailedLogins<K> {
 
     /// Counts a failed login, unless the source has already sent the secret with this SHA-256 hash in its current minute. A client
     /// that repeats an outdated password learns nothing, and must not lock out the other clients at its address.
-    #[doc(hidden)]
     pub fn record_guess(&mut self, source: K, hash: [u8; 32], now: Instant) {
         let key = (source, Guess(hash));
         if self.counted.get(&key).is_some_and(|end| now < *end) {

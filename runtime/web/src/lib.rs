@@ -55,10 +55,8 @@
 mod asset;
 pub mod client;
 pub mod config;
-#[doc(hidden)]
 pub mod encoding;
 mod failed_logins;
-#[doc(hidden)]
 pub mod files;
 mod headers;
 mod host;
@@ -88,13 +86,10 @@ pub use query::Query;
 pub use request::{ArchivedRequestId, Request, RequestId};
 pub use response::{InvalidResponse, JSON, Response, ResponseBody, TEXT};
 pub use route::{BODY_MAX, BodyRule, PARAMETERS_MAX, Parameters, Route, Slash};
-#[doc(hidden)]
 pub use server::cors::assert_origin;
 pub use server::live::GAUGES;
 pub use server::parser::{HttpEvent, Message};
-#[doc(hidden)]
 pub use server::streams::{Handshake, OpenStream};
-#[doc(hidden)]
 pub use server::writer::refusal_fields;
 pub use server::{Ended, HttpServer, TICKET, TIMER};
 pub use tokens::{BASIC, Tokens};

@@ -49,7 +49,6 @@ impl Login {
 
     /// Like [`refusal`](Self::refusal), but in this project's own programs, the message also mentions the command-line
     /// option for the token file, such as `--auth-file`.
-    #[doc(hidden)]
     #[must_use]
     pub fn refusal_with_advice(self, tokens: &Tokens, only_reads: bool) -> Option<(u16, &'static str)> {
         let (status, message) = self.refusal(tokens, only_reads)?;

@@ -136,7 +136,6 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Sets whether the server provides the page kit, as it does by default.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_kit(self, has_kit: bool) -> Self {
         Self { has_kit, ..self }

@@ -48,14 +48,12 @@ impl Key {
 
     /// Returns a key that also accepts the proofs and certificates that are made with `other`. It never makes any with
     /// `other`. Two nodes can link if each accepts the key of the other, so a cluster can change its key node by node.
-    #[doc(hidden)]
     #[must_use]
     pub fn also_accepting(self, other: Self) -> Self {
         Self { accepted: Some(Box::new(other)), ..self }
     }
 
     /// Returns this key, followed by the other keys that it accepts.
-    #[doc(hidden)]
     pub fn accepted(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |key| key.accepted.as_deref())
     }

@@ -8,8 +8,6 @@
 //! RESP has no such ambiguity.
 
 use crate::Outcome;
-#[doc(hidden)]
-pub use crate::released::frame::Fault;
 use std::fmt;
 
 /// The size of a frame's length prefix in bytes.

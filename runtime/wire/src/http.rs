@@ -48,14 +48,11 @@ mod framing;
 mod limits;
 mod lines;
 mod method;
-#[doc(hidden)]
 pub mod multipart;
-#[doc(hidden)]
 pub mod path;
 mod progress;
 mod request;
 mod response;
-#[doc(hidden)]
 pub mod sloppy;
 mod status;
 mod target;
@@ -63,8 +60,6 @@ mod text;
 pub mod trailers;
 mod writer;
 
-#[doc(hidden)]
-pub use crate::released::http::Fault;
 pub use body::{Body, Piece};
 pub use date::{DATE_BYTES, date, timestamp};
 pub use error::ParseError;
@@ -76,7 +71,7 @@ pub use request::{RequestHead, RequestReader};
 pub use response::{ResponseHead, ResponseReader};
 pub use status::reason;
 pub use target::{Target, is_host};
-pub use text::{BadEscape, decode, has_token, pairs, tokens};
+pub use text::{BadEscape, decode, escape_all_except, has_token, pairs, tokens};
 pub use writer::{HeadWriter, Unsayable, check_field};
 
 /// A supported HTTP version. Any other version causes [`ParseError::VersionUnknown`].

@@ -1,8 +1,7 @@
 //! Parsers and serializers for the protocols between clients and nodes.
 //!
-//! This crate does no I/O and has no knowledge of cores, clocks or individual systems. Its only internal dependency is
-//! `machine`, for messages between cores. A reader is given all unconsumed bytes and returns an [`Outcome`]: a complete
-//! message, a request for more input, or an error.
+//! This crate does no I/O and has no knowledge of cores, clocks or individual systems. A reader is given all
+//! unconsumed bytes and returns an [`Outcome`]: a complete message, a request for more input, or an error.
 //!
 //! Input may be fragmented at any byte, and a malicious peer may send it slowly. Every reader therefore follows the
 //! same rules. Incomplete input is never an error, every length is checked against a limit before it is used, and no
@@ -17,27 +16,22 @@
 //! | the settings of Redis that have no effect in `dht` | `redis_settings` |
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod advice;
 pub mod auth;
 pub mod cluster_auth;
 mod duration;
 #[cfg(feature = "protocols")]
-#[doc(hidden)]
 pub mod fastcgi;
 #[cfg(feature = "protocols")]
 pub mod frame;
 #[cfg(feature = "protocols")]
 pub mod http;
 pub mod link;
-#[doc(hidden)]
 pub mod link_tls;
 mod memory_amount;
 mod outcome;
 #[cfg(feature = "protocols")]
-#[doc(hidden)]
 pub mod redis_settings;
-mod released;
 #[cfg(feature = "protocols")]
 pub mod resp;
 #[cfg(feature = "protocols")]
@@ -45,9 +39,6 @@ pub mod sse;
 #[cfg(feature = "protocols")]
 pub mod websocket;
 
-#[doc(hidden)]
 pub use duration::parse_duration;
 pub use memory_amount::parse_bytes;
 pub use outcome::{BLOB_MIN, Outcome};
-#[doc(hidden)]
-pub use released::{peer, proof};

@@ -12,8 +12,7 @@
 //!
 //! If the hellos contain challenges, both ends prove that they know the cluster key before any message is read (see
 //! [`cluster_auth`](crate::cluster_auth)). The dialler (the end that opens the connection) gives its links increasing
-//! numbers, so that late data from an old link can be recognized. Nodes that run the first release of Ringwise do not
-//! support link numbers, and refuse a hello that contains one.
+//! numbers, so that late data from an old link can be recognized.
 //!
 //! A message consists of a 16-byte little-endian header, the archive and the blob:
 //!
@@ -31,8 +30,6 @@
 
 use crate::Outcome;
 use crate::advice::cluster_key;
-#[doc(hidden)]
-pub use crate::released::link::Fault;
 use std::fmt;
 use std::ops::Range;
 

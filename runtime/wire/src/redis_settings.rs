@@ -8,6 +8,7 @@ use Syntax::{Integer, Memory, OneOf, Text, YesOrNo};
 /// The values that Redis accepts for a setting.
 #[derive(Clone, Copy, Debug)]
 pub enum Syntax {
+    /// `yes` or `no`.
     YesOrNo,
     /// An integer from a minimum to a maximum.
     Integer(i64, i64),
@@ -15,6 +16,7 @@ pub enum Syntax {
     Memory(i64),
     /// One of these words, which are separated by a comma and a space.
     OneOf(&'static str),
+    /// Any text.
     Text,
 }
 

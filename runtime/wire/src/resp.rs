@@ -13,8 +13,6 @@ mod reply;
 mod request;
 mod writer;
 
-#[doc(hidden)]
-pub use crate::released::resp::Fault;
 pub use error::ParseError;
 pub use fast_path::{Plain, split_short};
 pub use number::integer;

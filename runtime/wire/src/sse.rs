@@ -1,6 +1,8 @@
 //! Writes Server-Sent Events (HTML standard, section 9.2) for a `text/event-stream` body. In this format, a field
 //! cannot contain a line ending, so each line of an event's data is written as a separate `data` field.
 
+use core::fmt::NumBuffer;
+
 /// The media type of a stream of events.
 pub const MEDIA_TYPE: &str = "text/event-stream";
 
@@ -26,7 +28,7 @@ pub fn event(kind: &str, data: &str, into: &mut Vec<u8>) {
 /// Appends a `retry` field, which sets the client's reconnection delay in milliseconds.
 pub fn retry(after_ms: u64, into: &mut Vec<u8>) {
     into.extend_from_slice(b"retry: ");
-    into.extend_from_slice(itoa::Buffer::new().format(after_ms).as_bytes());
+    into.extend_from_slice(after_ms.format_into(&mut NumBuffer::new()).as_bytes());
     into.extend_from_slice(b"\n\n");
 }
 

@@ -6,8 +6,6 @@
 //! the frame's length, before the payload arrives. Only `message_max` limits that reservation, so choose a small
 //! `message_max`.
 
-#[doc(hidden)]
-pub use crate::released::websocket::Heard;
 use core::fmt;
 use sha1::{Digest as _, Sha1};
 use std::io::{self, ErrorKind};

@@ -1,8 +1,12 @@
 //! The cookies that a response sets (RFC 6265).
 
 use super::response::Response;
-use std::fmt::{self, Write as _};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use std::fmt;
 use std::time::Duration;
+
+/// The ASCII characters that a value cannot contain (RFC 6265, section 4.1.1), and the escape character.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b',').add(b';').add(b'\\').add(b'%');
 
 /// A cookie for [`Response::set_cookie`]. It always has the attributes `Path=/`, `HttpOnly` and `SameSite=Lax`. For other attributes, set
 /// the header `Set-Cookie` yourself.
@@ -27,14 +31,7 @@ impl Cookie {
     pub fn new(name: &str, value: impl AsRef<str>) -> Self {
         let is_valid = wire::http::check_field(name.as_bytes(), b"") != Err(wire::http::Unsayable::Name);
         assert!(is_valid, "{name:?} is not a valid cookie name");
-        let mut pair = format!("{name}=");
-        for byte in value.as_ref().bytes() {
-            if byte.is_ascii_graphic() && !b"\",;\\%".contains(&byte) {
-                pair.push(byte.into());
-            } else {
-                let _ = write!(pair, "%{byte:02X}");
-            }
-        }
+        let pair = format!("{name}={}", utf8_percent_encode(value.as_ref(), ESCAPED));
         // Browsers ignore a cookie with one of these prefixes unless it is secure.
         let is_secure = name.starts_with("__Host-") || name.starts_with("__Secure-");
         Self { pair, max_age: None, is_secure }

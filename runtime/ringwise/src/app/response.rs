@@ -2,9 +2,9 @@
 
 use crate::executor::parked::Parked;
 use machine::Context;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
 use std::borrow::Cow;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use web::{HttpServer, JSON, RequestId, TEXT, page_headers};
 
@@ -55,15 +55,8 @@ impl Response {
     /// Creates a redirect with status 303, which clients follow with a GET. Spaces, control characters and non-ASCII
     /// characters in `location` are percent-encoded.
     pub fn redirect(location: impl AsRef<str>) -> Self {
-        let mut encoded = String::new();
-        for byte in location.as_ref().bytes() {
-            if byte.is_ascii_graphic() {
-                encoded.push(byte.into());
-            } else {
-                let _ = write!(encoded, "%{byte:02X}");
-            }
-        }
-        Self::empty(303).header("Location", encoded)
+        const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
+        Self::empty(303).header("Location", utf8_percent_encode(location.as_ref(), ESCAPED).to_string())
     }
 
     /// Sets the status.

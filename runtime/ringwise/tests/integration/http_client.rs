@@ -8,6 +8,7 @@ use ringwise::http::client::{
 use ringwise::prelude::*;
 use ringwise::sim::{self, Client, Faults, Say, Simulation};
 use ringwise::{MockResponse, NodeId, SimHttp};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::net::{Shutdown, SocketAddr};
@@ -199,7 +200,7 @@ fn invalid_requests_fail_without_quoting_secrets() {
         outcomes(sim);
         for (index, request) in caller(sim).requests.iter().enumerate() {
             let error = caller(sim).results[&index].clone().unwrap_err();
-            assert!(matches!(error.kind(), Kind::InvalidRequest(_)), "{index}: {error}");
+            assert_matches!(error.kind(), Kind::InvalidRequest(_), "{index}: {error}");
             assert!(!format!("{error} {error:?} {request:?}").contains("secret"), "{error}");
         }
     });

@@ -6,6 +6,7 @@ use ringwise::net::{TcpListener, TcpStream, UdpSocket, UnixListener, UnixStream,
 use ringwise::task::{cores, spawn_on};
 use ringwise::time::{Duration, Instant};
 use ringwise::{block_on, sleep, spawn};
+use std::assert_matches;
 use std::future::pending;
 use std::io::{self, ErrorKind, SeekFrom};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -191,7 +192,7 @@ fn unfinished_tasks_are_cancelled() {
         for handle in handles {
             assert!(handle.is_finished());
             handle.abort();
-            assert!(matches!(poll_once(handle), Poll::Ready(Err(error)) if error.is_cancelled()));
+            assert_matches!(poll_once(handle), Poll::Ready(Err(error)) if error.is_cancelled());
         }
     });
 }

@@ -161,7 +161,6 @@ impl ClientRequest {
     }
 
     /// Returns the request's own timeout, or else the configured timeout.
-    #[doc(hidden)]
     #[must_use]
     pub fn effective_timeout(&self, config: &ClientConfig) -> Duration {
         self.timeout.unwrap_or(config.timeout)

@@ -4,10 +4,11 @@
 //! strictly, so that the client and another URL parser cannot disagree about which host a URL refers to. Errors do not
 //! quote the URL, because it may contain secrets.
 
-use core::fmt::Write as _;
 use machine::Address;
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr};
+use wire::http::escape_all_except;
 
 /// The maximum length of a host name in bytes, including a final dot (RFC 1035, section 2.3.4).
 const NAME_MAX: usize = 254;
@@ -96,7 +97,8 @@ fn authorization(userinfo: &str) -> String {
 
 /// Encodes the bytes that a request target must not contain. Existing escapes are kept.
 fn target(text: &str) -> String {
-    let encoded = encode_except(text, b"-._~!$&'()*+,;=:@/?%[]");
+    const ESCAPED: &AsciiSet = &escape_all_except(b"-._~!$&'()*+,;=:@/?%[]");
+    let encoded = utf8_percent_encode(text, ESCAPED).to_string();
     if encoded.starts_with('/') { encoded } else { format!("/{encoded}") }
 }
 
@@ -108,17 +110,6 @@ fn target(text: &str) -> String {
 /// ```
 #[must_use]
 pub fn percent_encode(text: &str) -> String {
-    encode_except(text, b"-._~")
-}
-
-fn encode_except(text: &str, punctuation: &[u8]) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || punctuation.contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            write!(encoded, "%{byte:02X}").expect("writing to a string cannot fail");
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &escape_all_except(b"-._~");
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -128,7 +128,6 @@ impl Directory {
     }
 
     /// Returns why every lookup in this directory needs a thread, if that is so. This call may block.
-    #[doc(hidden)]
     #[must_use]
     pub fn slow_lookup_cause(&self) -> Option<&'static str> {
         local::slow_lookup_cause(Walk::to_directory(&self.root).ok()?.directory)

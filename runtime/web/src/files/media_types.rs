@@ -8,60 +8,41 @@ fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// Returns the media type of a file name. An unknown type is `application/octet-stream`, which browsers never execute.
 pub(super) fn of_name(name: &[u8]) -> &'static str {
-    let extension = name.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-    match &lowercase(extension)[..] {
-        b"html" | b"htm" => "text/html; charset=utf-8",
-        b"css" => "text/css; charset=utf-8",
-        b"js" | b"mjs" | b"cjs" => "text/javascript; charset=utf-8",
-        b"txt" | b"text" | b"log" | b"asc" => "text/plain; charset=utf-8",
-        b"md" => "text/markdown; charset=utf-8",
-        b"csv" => "text/csv; charset=utf-8",
-        b"ics" => "text/calendar; charset=utf-8",
-        b"vtt" => "text/vtt; charset=utf-8",
-        b"json" | b"map" => "application/json",
-        b"jsonld" => "application/ld+json",
-        b"webmanifest" => "application/manifest+json",
-        b"yaml" | b"yml" => "application/yaml",
-        b"xml" | b"xsl" => "application/xml",
-        b"xhtml" => "application/xhtml+xml",
-        b"atom" => "application/atom+xml",
-        b"rss" => "application/rss+xml",
-        b"wasm" => "application/wasm",
-        b"pdf" => "application/pdf",
-        b"epub" => "application/epub+zip",
-        b"zip" => "application/zip",
-        b"gz" | b"tgz" => "application/gzip",
-        b"zst" => "application/zstd",
-        b"tar" => "application/x-tar",
-        b"apk" => "application/vnd.android.package-archive",
-        b"m3u8" => "application/vnd.apple.mpegurl",
-        b"mpd" => "application/dash+xml",
-        b"svg" => "image/svg+xml",
-        b"png" => "image/png",
-        b"jpg" | b"jpeg" => "image/jpeg",
-        b"gif" => "image/gif",
-        b"webp" => "image/webp",
-        b"avif" => "image/avif",
-        b"jxl" => "image/jxl",
-        b"bmp" => "image/bmp",
-        b"tif" | b"tiff" => "image/tiff",
-        b"ico" => "image/x-icon",
-        b"woff" => "font/woff",
-        b"woff2" => "font/woff2",
-        b"ttf" => "font/ttf",
-        b"otf" => "font/otf",
-        b"mp3" => "audio/mpeg",
-        b"m4a" => "audio/mp4",
-        b"ogg" | b"oga" | b"opus" => "audio/ogg",
-        b"flac" => "audio/flac",
-        b"wav" => "audio/wav",
-        b"mp4" | b"m4v" => "video/mp4",
-        b"webm" => "video/webm",
-        b"ogv" => "video/ogg",
-        b"mov" => "video/quicktime",
-        b"ts" => "video/mp2t",
-        _ => "application/octet-stream",
+    let extension = name.iter().rposition(|byte| *byte == b'.').map(|dot| &name[dot + 1..]);
+    match extension.and_then(of_extension).unwrap_or("application/octet-stream") {
+        "text/html" => "text/html; charset=utf-8",
+        "text/css" => "text/css; charset=utf-8",
+        "text/javascript" => "text/javascript; charset=utf-8",
+        "text/plain" => "text/plain; charset=utf-8",
+        "text/markdown" => "text/markdown; charset=utf-8",
+        "text/csv" => "text/csv; charset=utf-8",
+        "text/calendar" => "text/calendar; charset=utf-8",
+        "text/vtt" => "text/vtt; charset=utf-8",
+        // RFC 7303 recommends this name of the same type.
+        "text/xml" => "application/xml",
+        other => other,
     }
+}
+
+/// Looks an extension up in `mime_guess`, except where that table has no type, an obsolete one, or the type of another format.
+fn of_extension(extension: &[u8]) -> Option<&'static str> {
+    Some(match &lowercase(extension)[..] {
+        b"mjs" | b"cjs" => "text/javascript",
+        b"asc" => "text/plain",
+        b"map" => "application/json",
+        b"yaml" | b"yml" => "application/yaml",
+        b"tgz" => "application/gzip",
+        b"zst" => "application/zstd",
+        b"rpm" => "application/x-redhat-package-manager",
+        b"m3u8" => "application/vnd.apple.mpegurl",
+        b"woff" => "font/woff",
+        b"otf" => "font/otf",
+        b"m4a" => "audio/mp4",
+        b"mid" | b"midi" => "audio/midi",
+        b"m4v" => "video/mp4",
+        b"ts" => "video/mp2t",
+        other => return mime_guess::from_ext(str::from_utf8(other).ok()?).first_raw(),
+    })
 }
 
 /// Returns whether a `Content-Type` is worth compressing. An event stream is not, because it would hold a compressor for hours.
@@ -84,5 +65,33 @@ pub fn is_compressible(content_type: &[u8]) -> bool {
         | b"image/x-icon"
         | b"image/vnd.microsoft.icon" => true,
         other => other.starts_with(b"text/") || other.ends_with(b"+json") || other.ends_with(b"+xml"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extension_selects_the_media_type() {
+        for (name, expected) in [
+            (&b"/INDEX.HTML"[..], "text/html; charset=utf-8"),
+            (b"/app.min.js", "text/javascript; charset=utf-8"),
+            (b"/app.MJS", "text/javascript; charset=utf-8"),
+            (b"/app.js.map", "application/json"),
+            (b"/notes.md", "text/markdown; charset=utf-8"),
+            (b"/feed.xml", "application/xml"),
+            (b"/code.wasm", "application/wasm"),
+            (b"/font.woff", "font/woff"),
+            (b"/\xff.svg", "image/svg+xml"),
+            (b"/table.xls", "application/vnd.ms-excel"),
+            (b"/package.rpm", "application/x-redhat-package-manager"),
+            (b"html", "application/octet-stream"),
+            (b"/site.html/readme", "application/octet-stream"),
+            (b"/name.", "application/octet-stream"),
+            (b"/name.\xff", "application/octet-stream"),
+        ] {
+            assert_eq!(of_name(name), expected, "{}", name.escape_ascii());
+        }
     }
 }

@@ -21,7 +21,6 @@ pub(super) struct OwnAnswer {
 impl<R: Copy> HttpServer<R> {
     /// Sets whether the server records its own answers. If it does, the service must take all of them after every event, and
     /// `Limits::places_max` should be 1, because only the latest head of a connection is kept.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_own_answers(self, are_recorded: bool) -> Self {
         Self { own_answers: are_recorded.then(VecDeque::new), ..self }
@@ -29,7 +28,6 @@ impl<R: Copy> HttpServer<R> {
 
     /// Takes the next request that the server has answered itself, and returns its status. `convert` gets the request without its body,
     /// and the client's address.
-    #[doc(hidden)]
     #[inline]
     pub fn next_own_answer<T>(
         &mut self,

@@ -51,7 +51,6 @@ impl Handshake {
 
 impl<R: Copy> HttpServer<R> {
     /// Applies the checks of a WebSocket route to a request, so that [`open_socket`](Self::open_socket) can answer it later.
-    #[doc(hidden)]
     #[inline]
     pub fn handshake(&self, request: &Request<'_, R>, cx: &impl Context) -> Handshake {
         let head = &request.head;
@@ -66,7 +65,6 @@ impl<R: Copy> HttpServer<R> {
 
     /// Starts a streamed body. If `length` is given, exactly that many bytes must follow. Returns `None` if the response is already
     /// complete, as for HEAD, or if the connection has ended.
-    #[doc(hidden)]
     pub fn open_body(
         &mut self,
         id: RequestId,
@@ -93,7 +91,6 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Like [`open_body`](Self::open_body), for an event stream with heartbeats.
-    #[doc(hidden)]
     pub fn open_events(
         &mut self,
         id: RequestId,
@@ -120,7 +117,6 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Accepts a WebSocket with the additional headers of `response`, or refuses the request and returns `None`.
-    #[doc(hidden)]
     pub fn open_socket(
         &mut self,
         id: RequestId,
@@ -168,7 +164,6 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Returns whether the stream can take more output now.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_write_stream(&self, stream: OpenStream, cx: &impl Context) -> bool {
         match stream.kind {
@@ -178,7 +173,6 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Writes a part of a body, encoded events, or a binary WebSocket message.
-    #[doc(hidden)]
     pub fn write_stream(&mut self, OpenStream { id, kind }: OpenStream, bytes: &[u8], cx: &mut impl Context) {
         if kind == Kind::Socket {
             self.send_binary(id.conn, bytes, cx);
@@ -195,7 +189,6 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Ends a stream. If it is not complete, the client can tell: a body lacks its end, and a WebSocket closes with code 1011.
-    #[doc(hidden)]
     pub fn close_stream(
         &mut self,
         OpenStream { id, kind }: OpenStream,

@@ -93,7 +93,6 @@ impl Body {
 
     /// Like [`new`](Self::new), but also accepts bare line feeds, white space after a chunk's size, and malformed trailer lines. Use it
     /// only for responses.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn tolerant(framing: Framing, limits: Limits) -> Self {
@@ -102,7 +101,6 @@ impl Body {
 
     /// Returns whether a rule was broken. The trailers then need [a repair](super::sloppy::repair_trailers), and the connection must not be
     /// reused.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn is_sloppy(&self) -> bool {
@@ -137,7 +135,6 @@ impl Body {
     }
 
     /// Returns the number of bytes that a body of a known length still lacks.
-    #[doc(hidden)]
     #[must_use]
     pub fn missing_length(&self) -> Option<u64> {
         if let State::Length(left) = self.state { Some(left) } else { None }
@@ -147,7 +144,6 @@ impl Body {
     ///
     /// # Panics
     /// Panics if they exceed [`missing_length`](Self::missing_length).
-    #[doc(hidden)]
     pub fn skip(&mut self, count: u64) {
         let left = self.missing_length().and_then(|left| left.checked_sub(count));
         let left = left.expect("only the payload of a body with a length can be skipped");

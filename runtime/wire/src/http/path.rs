@@ -1,6 +1,7 @@
 //! The normal form of a request's path, in which every resource has only one spelling.
 
-use super::text::decode;
+use super::text::{decode, escape_all_except};
+use percent_encoding::{AsciiSet, percent_encode};
 
 /// The path does not begin with a slash, has an invalid escape or a NUL byte, or leads above the root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,14 +48,8 @@ pub fn has_dots(path: &[u8]) -> bool {
 
 /// Appends a decoded path in percent-encoded form. The result has no delimiter except `/`, so it is also safe within a query.
 pub fn encode(path: &[u8], into: &mut String) {
-    for byte in path {
-        if byte.is_ascii_alphanumeric() || b"/-._~!$*,:@()".contains(byte) {
-            into.push(char::from(*byte));
-        } else {
-            let digit = |value: u8| char::from(b"0123456789ABCDEF"[usize::from(value)]);
-            into.extend(['%', digit(byte >> 4), digit(byte & 15)]);
-        }
-    }
+    const ESCAPED: &AsciiSet = &escape_all_except(b"/-._~!$*,:@()");
+    into.extend(percent_encode(path, ESCAPED));
 }
 
 #[cfg(test)]

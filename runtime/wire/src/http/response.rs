@@ -123,7 +123,6 @@ impl ResponseReader {
     }
 
     /// Like [`new`](Self::new), but refuses a repeated Content-Length even if the values are equal, so that the caller notices it.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_merging(limits: Limits) -> Self {
         ResponseReader { merges_lengths: false, ..Self::new(limits) }

@@ -1,6 +1,7 @@
 //! Helpers for parsing targets and header values: queries, percent escapes and lists.
 
 use super::byte::trim;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -8,6 +9,17 @@ use std::fmt;
 #[inline]
 pub(super) fn cut(text: &str, mark: char) -> (&str, Option<&str>) {
     text.split_once(mark).map_or((text, None), |(before, after)| (before, Some(after)))
+}
+
+/// Returns the set that percent-encodes every byte except letters, digits and `punctuation`.
+#[must_use]
+pub const fn escape_all_except(mut punctuation: &[u8]) -> AsciiSet {
+    let mut escaped = NON_ALPHANUMERIC.union(AsciiSet::EMPTY);
+    while let [kept, rest @ ..] = punctuation {
+        escaped = escaped.remove(*kept);
+        punctuation = rest;
+    }
+    escaped
 }
 
 /// A `%` is not followed by two hexadecimal digits.
@@ -28,19 +40,15 @@ impl std::error::Error for BadEscape {}
 /// # Errors
 /// Returns [`BadEscape`] for a malformed escape. A server should respond with 400.
 pub fn decode(text: &str) -> Result<Cow<'_, [u8]>, BadEscape> {
-    let mut pieces = text.split('%').map(str::as_bytes);
-    let before = pieces.next().unwrap_or_default();
-    if before.len() == text.len() {
-        return Ok(Cow::Borrowed(before));
+    // `percent_decode_str` accepts malformed escapes, so they are checked first.
+    let has_digits = |after: &str| after.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.contains('%') {
+        Ok(Cow::Borrowed(text.as_bytes()))
+    } else if text.split('%').skip(1).all(has_digits) {
+        Ok(percent_decode_str(text).into())
+    } else {
+        Err(BadEscape)
     }
-    let mut decoded = before.to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_first_chunk::<2>().ok_or(BadEscape)?;
-        let [high, low] = digits.map(|digit| char::from(digit).to_digit(16));
-        decoded.push((high.ok_or(BadEscape)? << 4 | low.ok_or(BadEscape)?) as u8);
-        decoded.extend_from_slice(rest);
-    }
-    Ok(Cow::Owned(decoded))
 }
 
 /// Splits a query such as `a=1&b&c=` into undecoded names and values. A name without `=` has no value, and empty parts

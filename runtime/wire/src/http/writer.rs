@@ -7,6 +7,8 @@ use super::byte::{is_all_token, is_all_value};
 use super::fields::Field;
 use super::framing::Framing;
 use super::{Method, Version};
+use core::fmt::NumBuffer;
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -55,7 +57,7 @@ impl<'o> HeadWriter<'o> {
         if target.is_empty() || !target.bytes().all(super::byte::is_target) {
             return Err(Unsayable::Value);
         }
-        let target = if target.is_ascii() { Cow::Borrowed(target) } else { Cow::Owned(escaped(target)) };
+        let target = Cow::from(utf8_percent_encode(target, &AsciiSet::EMPTY));
         for part in [method.as_str(), " ", &target, " HTTP/1.1\r\n"] {
             out.extend_from_slice(part.as_bytes());
         }
@@ -122,8 +124,8 @@ impl<'o> HeadWriter<'o> {
         self.framed = true;
         match framing {
             Framing::Length(length) => {
-                let mut digits = itoa::Buffer::new();
-                line(self.out, b"Content-Length", digits.format(length).as_bytes());
+                let mut digits = NumBuffer::new();
+                line(self.out, b"Content-Length", length.format_into(&mut digits).as_bytes());
             }
             Framing::Chunked => line(self.out, b"Transfer-Encoding", b"chunked"),
             Framing::None | Framing::UntilClose | Framing::Tunnel => {}
@@ -145,12 +147,6 @@ impl<'o> HeadWriter<'o> {
     pub fn end(self) {
         self.out.extend_from_slice(b"\r\n");
     }
-}
-
-/// Percent-encodes non-ASCII bytes, so that `é` becomes `%C3%A9`.
-fn escaped(target: &str) -> String {
-    let text = |byte: u8| if byte.is_ascii() { char::from(byte).into() } else { format!("%{byte:02X}") };
-    target.bytes().map(text).collect()
 }
 
 /// Validates a field and appends its line.

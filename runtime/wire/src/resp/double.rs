@@ -2,6 +2,7 @@
 
 mod grisu;
 
+use core::fmt::NumBuffer;
 use grisu::Decimal;
 
 /// Whole numbers up to this magnitude are written as integers.
@@ -15,7 +16,7 @@ pub(super) fn with_text(value: f64, write: impl FnOnce(&[u8])) {
     let integer = value as i64;
     // Compare the bits and not the values, so that negative zero is not written as the integer 0.
     if (integer as f64).to_bits() == value.to_bits() && value.abs() <= INTEGER_MAX {
-        write(itoa::Buffer::new().format(integer).as_bytes());
+        write(integer.format_into(&mut NumBuffer::new()).as_bytes());
     } else {
         let text = Text::of(value);
         write(&text.bytes[..text.length]);
@@ -53,8 +54,8 @@ impl Text {
 
     /// Chooses between plain and scientific notation by the rules of Redis.
     fn push_decimal(&mut self, Decimal { significand, exponent }: Decimal) {
-        let mut buffer = itoa::Buffer::new();
-        let digits = buffer.format(significand).as_bytes();
+        let mut buffer = NumBuffer::new();
+        let digits = significand.format_into(&mut buffer).as_bytes();
         let before_point = digits.len() as i32 + exponent;
         let scientific = before_point - 1;
         if (0..8).contains(&exponent) {
@@ -63,7 +64,7 @@ impl Text {
         } else if exponent > 0 || (exponent <= -7 && scientific.abs() >= 4) {
             self.push_with_point(digits, 1);
             self.push(if scientific < 0 { b"e" } else { b"e+" });
-            self.push(itoa::Buffer::new().format(scientific).as_bytes());
+            self.push(scientific.format_into(&mut NumBuffer::new()).as_bytes());
         } else if before_point > 0 {
             self.push_with_point(digits, before_point as usize);
         } else {

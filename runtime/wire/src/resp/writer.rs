@@ -4,6 +4,7 @@
 //! converts them, so callers do not need to check the version.
 
 use super::{Version, double};
+use core::fmt::NumBuffer;
 
 /// The length of the longest header: a type byte, 20 digits and a line ending.
 const HEADER_MAX: usize = 23;
@@ -51,7 +52,7 @@ impl<'o> Writer<'o> {
     pub fn integer(&mut self, value: i64) {
         match usize::try_from(value) {
             Ok(count) => self.count(b':', count),
-            Err(_) => write_header(self.out, b':', itoa::Buffer::new().format(value)),
+            Err(_) => write_header(self.out, b':', value.format_into(&mut NumBuffer::new())),
         }
     }
 
@@ -212,7 +213,7 @@ fn write_count(out: &mut Vec<u8>, kind: u8, count: usize) {
             let (tens, ones) = (b'0' + (count / 10) as u8, b'0' + (count % 10) as u8);
             out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']);
         }
-        _ => write_header(out, kind, itoa::Buffer::new().format(count)),
+        _ => write_header(out, kind, count.format_into(&mut NumBuffer::new())),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The framed text protocol of the dht.
 
+use std::assert_matches;
 use wire::Outcome;
 use wire::frame::{self, ParseError, Reply, Request};
 
@@ -64,5 +65,5 @@ fn only_a_length_over_the_limit_is_an_error() {
     let longest = frame::text_max(2, 3);
     let mut bytes = Vec::new();
     frame::write_request(&mut bytes, Request::Put { key: b"kk", value: b"vvv" });
-    assert!(matches!(frame::read_request(&bytes, longest), Outcome::Done { .. }));
+    assert_matches!(frame::read_request(&bytes, longest), Outcome::Done { .. });
 }

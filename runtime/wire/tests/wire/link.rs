@@ -1,6 +1,7 @@
 //! Tests of the handshake and message framing between nodes.
 
 use crate::corpus::{KEYED, OURS};
+use std::assert_matches;
 use wire::Outcome;
 use wire::cluster_auth::{End, Key};
 use wire::link::{self, Hello, Limits, Message, ParseError, Refusal};
@@ -25,7 +26,7 @@ fn a_hello_may_carry_a_link_number() {
             link::write_numbered_hello(&mut bytes, &hello, number);
             for cut in 0..bytes.len() {
                 let read = link::read_numbered_hello(&bytes[..cut], &hello);
-                assert!(matches!(read, Outcome::Partial { need } if need > cut), "{cut}: {read:?}");
+                assert_matches!(read, Outcome::Partial { need } if need > cut, "{cut}: {read:?}");
             }
             let read = link::read_numbered_hello(&bytes, &hello);
             assert_eq!(read, Outcome::Done { value: (hello, number), used: bytes.len() });

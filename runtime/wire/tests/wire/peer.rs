@@ -1,8 +1,8 @@
 //! Tests of messages between cores, which are written into a batch and read in place.
 
+use machine::message::{self, ALIGN, Batch, HEADER, Message as _, ParseError};
 use rkyv::{Archive, Deserialize, Serialize};
 use smallvec::SmallVec;
-use wire::peer::{self, ALIGN, Batch, HEADER, Message as _, ParseError};
 
 #[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
 enum Probe {
@@ -92,12 +92,12 @@ fn misaligned_archive_is_an_error_and_does_not_panic() {
 #[test]
 fn malformed_batches_are_rejected() {
     let batch = written();
-    let whole: Vec<_> = peer::envelopes(batch.bytes())
+    let whole: Vec<_> = message::envelopes(batch.bytes())
         .collect::<Result<_, _>>()
         .expect("a batch that was just written should parse");
     assert!(batch.envelopes().eq(whole.iter().copied()));
     for length in 0..batch.len() {
-        let all: Vec<_> = peer::envelopes(&batch.bytes()[..length]).collect();
+        let all: Vec<_> = message::envelopes(&batch.bytes()[..length]).collect();
         let good = all.iter().take_while(|envelope| envelope.is_ok()).count();
         assert!(all[good..].iter().all(|envelope| *envelope == Err(ParseError::Cut)), "cut at {length}");
         assert!(all.len() - good <= 1, "the iterator continued after an error");
@@ -105,10 +105,10 @@ fn malformed_batches_are_rejected() {
     }
     let mut flagged = batch.bytes().to_vec();
     flagged[4] = 2;
-    assert_eq!(peer::envelopes(&flagged).next(), Some(Err(ParseError::Header)));
+    assert_eq!(message::envelopes(&flagged).next(), Some(Err(ParseError::Header)));
     let mut reserved = batch.bytes().to_vec();
     reserved[15] = 1;
-    assert_eq!(peer::envelopes(&reserved).next(), Some(Err(ParseError::Header)));
+    assert_eq!(message::envelopes(&reserved).next(), Some(Err(ParseError::Header)));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::corpus::{reply, tree};
 use crate::corpus_files::files;
 use crate::pieces::drive;
+use std::assert_matches;
 use wire::Outcome;
 use wire::resp::{Replies, ReplyFault, ReplyLimits};
 
@@ -107,7 +108,7 @@ fn long_list_in_small_pieces_is_parsed_in_linear_time() {
     (0..COUNT).for_each(|_| input.extend_from_slice(b"$1\r\nx\r\n"));
     let mut reader = Replies::new(ReplyLimits::default());
     for end in (0..input.len()).step_by(11) {
-        assert!(matches!(reader.next(&input[..end]), Outcome::Partial { .. }));
+        assert_matches!(reader.next(&input[..end]), Outcome::Partial { .. });
     }
-    assert!(matches!(reader.next(&input), Outcome::Done { used, .. } if used == input.len()));
+    assert_matches!(reader.next(&input), Outcome::Done { used, .. } if used == input.len());
 }

@@ -1,6 +1,7 @@
 //! Tests of parsing RESP requests, and of the error replies for invalid ones.
 
 use crate::corpus::shown;
+use std::assert_matches;
 use wire::resp::{Limits, ParseError, Reader, write_request};
 use wire::{BLOB_MIN, Outcome};
 
@@ -106,7 +107,7 @@ fn unauthenticated_clients_have_lower_limits() {
     let mut reader = Reader::new(limits);
     reader.set_limits(Limits::default());
     assert_eq!(reader.limits(), Limits::default());
-    assert!(matches!(reader.next(b"*11\r\n"), Outcome::Partial { need: 6 }));
+    assert_matches!(reader.next(b"*11\r\n"), Outcome::Partial { need: 6 });
 }
 
 #[test]
@@ -170,7 +171,7 @@ fn long_last_argument_is_available_without_a_copy() {
     let mut input = Vec::new();
     write_request(&mut input, &[b"MSET", b"k", &[b'v'; BLOB_MIN], b"l", b"w"]);
     let mut reader = Reader::new(Limits::default());
-    assert!(matches!(reader.next(&input[..200]), Outcome::Partial { .. }));
+    assert_matches!(reader.next(&input[..200]), Outcome::Partial { .. });
     assert!(!reader.blob_pending());
 }
 
@@ -195,7 +196,7 @@ fn million_arguments_in_small_pieces_are_parsed_in_linear_time() {
     (0..COUNT).for_each(|_| input.extend_from_slice(b"$1\r\nx\r\n"));
     let mut reader = Reader::new(Limits::default());
     for end in (0..input.len()).step_by(11) {
-        assert!(matches!(reader.next(&input[..end]), Outcome::Partial { .. }));
+        assert_matches!(reader.next(&input[..end]), Outcome::Partial { .. });
     }
     let Outcome::Done { value, used } = reader.next(&input) else { panic!("expected a complete request") };
     assert_eq!((value.len(), used), (COUNT, input.len()));
@@ -210,7 +211,7 @@ fn long_line_sent_byte_by_byte_is_parsed_in_linear_time() {
         input.resize(LINE, b'7');
         let mut reader = Reader::new(limits);
         for end in start.len()..LINE {
-            assert!(matches!(reader.next(&input[..end]), Outcome::Partial { .. }), "{start:?} at {end}");
+            assert_matches!(reader.next(&input[..end]), Outcome::Partial { .. }, "{start:?} at {end}");
         }
     }
 }

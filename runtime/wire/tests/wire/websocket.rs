@@ -1,5 +1,6 @@
 //! Tests of valid and invalid WebSocket frames under RFC 6455, with input split at every position.
 
+use std::assert_matches;
 use wire::websocket::{Incoming, Reason, Socket, accept};
 
 /// Builds a masked frame, as a client sends it.
@@ -137,6 +138,6 @@ fn server_frames_are_unmasked_and_close_waits_for_the_peer() {
     // Messages that the peer sent before it received the close frame are still delivered.
     let bytes = [frame(0x81, b"late"), frame(0x88, &[0x03, 0xe9])].concat();
     let mut input = &bytes[..];
-    assert!(matches!(socket.take(&mut input, &mut output), Some(Incoming::Text(text)) if &*text == "late"));
+    assert_matches!(socket.take(&mut input, &mut output), Some(Incoming::Text(text)) if &*text == "late");
     assert_eq!(socket.take(&mut input, &mut output), Some(Incoming::Closed));
 }

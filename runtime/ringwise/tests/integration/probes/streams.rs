@@ -3,6 +3,7 @@
 use super::rt::net::{TcpListener, TcpStream};
 use super::rt::spawn;
 use super::rt::time::{sleep, timeout};
+use std::assert_matches;
 use std::io::{self, ErrorKind, IoSlice, Read as _};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
@@ -48,7 +49,7 @@ async fn dropped_stream_fails_the_writes_of_its_peer() {
     server.write_all(b"bye").await.unwrap();
     drop(server);
     client.readable().await.unwrap();
-    assert!(matches!(write_until_error(&mut client).await.raw_os_error(), Some(EPIPE | ECONNRESET)));
+    assert_matches!(write_until_error(&mut client).await.raw_os_error(), Some(EPIPE | ECONNRESET));
     assert_eq!(read_all(client).await, b"bye");
 }
 

@@ -4,6 +4,7 @@ use super::{evict, plain_pair, receive, size};
 use ringwise::fs::{self, File};
 use ringwise::task::random;
 use ringwise::{Seed, spawn, timeout};
+use std::assert_matches;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -72,7 +73,7 @@ async fn check_endings() -> io::Result<()> {
             break error;
         }
     };
-    assert!(matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{error}");
+    assert_matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe, "{error}");
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Checks that a chunked body parses the same at every split point, and that its payload and trailers round-trip.
 
-use wire::http::{Body, Fault, Framing, Limits, chunk};
+use wire::http::{Body, Framing, Limits, ParseError, chunk};
 
 /// The result of parsing a body.
 #[derive(Debug, PartialEq, Eq)]
@@ -8,7 +8,7 @@ struct ParsedBody {
     payload: Vec<u8>,
     trailers: Vec<u8>,
     used: usize,
-    end: Result<(), Fault>,
+    end: Result<(), ParseError>,
 }
 
 fn read(bytes: &[u8], ends: &[usize]) -> ParsedBody {

@@ -1,6 +1,7 @@
 //! Tests of response framing, forwarded fields, and the helpers for targets and values.
 
 use super::session::shown_response;
+use std::assert_matches;
 use std::borrow::Cow;
 use wire::Outcome;
 use wire::http::{
@@ -85,11 +86,11 @@ fn content_length_over_the_limit_is_refused_before_the_body() {
     let limits = Limits { body_max: 4, ..Limits::default() };
     let request = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n";
     let found = RequestReader::new(limits).next(request);
-    assert!(matches!(found, Outcome::Fault(ParseError::BodyTooLong)), "{found:?}");
+    assert_matches!(found, Outcome::Fault(ParseError::BodyTooLong));
     let response = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n";
     let mut reader = ResponseReader::new(limits);
-    assert!(matches!(reader.next(response, Asked::Plain), Outcome::Fault(ParseError::BodyTooLong)));
-    assert!(matches!(reader.next(response, Asked::Head), Outcome::Done { .. }));
+    assert_matches!(reader.next(response, Asked::Plain), Outcome::Fault(ParseError::BodyTooLong));
+    assert_matches!(reader.next(response, Asked::Head), Outcome::Done { .. });
     assert_eq!(ParseError::BodyTooLong.status(), 413);
 }
 
@@ -122,7 +123,7 @@ fn escapes_are_decoded_once_or_refused() {
     for bad in ["%", "%4", "a%", "%4g", "%g4", "%+1", "% 1", "%%41"] {
         check(bad, Err(BadEscape));
     }
-    assert!(matches!(decode("abc"), Ok(Cow::Borrowed(_))));
+    assert_matches!(decode("abc"), Ok(Cow::Borrowed(_)));
 }
 
 #[test]
