@@ -7,6 +7,7 @@ import sys
 
 from balancer.other_proxies import CADDY
 from faas import pythons
+from library import first_programs
 from support import installs
 from support.programs import ROOT
 from support.reference_servers import references
@@ -18,6 +19,7 @@ for requirements in installs.TESTS.glob("*/requirements*.txt"):
 for version in pythons.EXTREMES:
     pythons.extreme(version)
 installs.conda_program(*CADDY)
+first_programs.prepare()
 for reason in references()[1]:
     print(reason)
 if "--benchmarks" in sys.argv:
