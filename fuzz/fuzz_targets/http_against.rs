@@ -10,13 +10,12 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode, Uri};
 use libfuzzer_sys::fuzz_target;
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use wire::Outcome;
-use wire::http::{Body, ParseError, Limits, RequestReader};
+use wire::http::{Body, Limits, ParseError, RequestReader};
 
 /// The number of polls within which hyper must finish. Its input never blocks.
 const POLLS_MAX: usize = 10_000;
@@ -83,7 +82,7 @@ fn theirs(bytes: &[u8]) -> Vec<ParsedRequest> {
         }
         let mut answer = Response::new(Empty::<Bytes>::new());
         *answer.status_mut() = StatusCode::NOT_FOUND;
-        Ok::<_, Infallible>(answer)
+        Ok::<_, !>(answer)
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder.half_close(true).header_read_timeout(None).auto_date_header(false);

@@ -49,9 +49,7 @@ pub use group::Group;
 pub use handle::Core;
 pub use live::{BodyWriter, Events, Message, Socket};
 pub use next::Next;
-pub use released::{
-    File, JoinHandle, OpenMode, ReadHalf, TcpListener, TcpStream, UdpSocket, WriteHalf, copy_bidirectional,
-};
+pub use released::TcpListener;
 pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;

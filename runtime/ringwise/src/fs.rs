@@ -22,8 +22,7 @@ pub use read_dir::{DirEntry, ReadDir, read_dir};
 
 use crate::executor::LocalCore;
 use machine::file_io::{FileReply, OpenFlags, PathChange, PathQuery};
-pub(crate) use request::open_descriptor;
-use request::{change, in_task, query};
+use request::{change, in_task, open_descriptor, query};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -104,6 +103,6 @@ pub async fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
 }
 
 /// `Path::parent` returns an empty path for a file in the working directory.
-pub(crate) fn directory(path: &Path) -> &Path {
+fn directory(path: &Path) -> &Path {
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }

@@ -46,7 +46,6 @@
 //! | a runtime on background threads, for blocking clients | `background` |
 //! | state on each core, and calls to it | `shards` |
 //! | `async` handlers and live responses | `app`, `app::service`, `app::live` |
-//! | wrappers with the older names of tasks, sockets and files | `app::released` |
 //! | serving an axum application | `axum` |
 //! | tables, transactions, migrations and backups | `app::data` |
 //! | storing tables on one node or in a cluster | `app::storage` |

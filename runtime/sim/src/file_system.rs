@@ -11,8 +11,8 @@ pub(crate) use requests::DiskState;
 use contents::Contents;
 use machine::errno::{EAGAIN, EBADF, EEXIST, EINVAL, EISDIR};
 use machine::file_io::{
-    BLOCK, FileAccess, FileId, FileKind, FileLock, FileReply, FileRequest, FileStatus, OpenFlags, OpenMode,
-    PathChange, PathQuery,
+    BLOCK, FileAccess, FileId, FileKind, FileLock, FileReply, FileRequest, FileStatus, OpenFlags, PathChange,
+    PathQuery,
 };
 use machine::{CoreId, Rng, WallTime};
 use names::Names;
@@ -217,7 +217,7 @@ impl FileSystem {
     /// Stores a file and its directories durably.
     pub(crate) fn install(&mut self, path: &Path, bytes: &[u8], time: WallTime) -> io::Result<()> {
         self.names.create_directories(path.parent().ok_or(EISDIR)?, true, time)?;
-        let inode = self.open(path, OpenFlags::of_mode(OpenMode::Truncate), time)?.file().ok_or(EISDIR)?;
+        let inode = self.open(path, writes::replacing(), time)?.file().ok_or(EISDIR)?;
         self.contents(inode).write(0, bytes, time);
         self.contents(inode).sync(u64::MAX);
         let installed = self.names.current().locate(path)?.name;

@@ -6,6 +6,8 @@
 //! ```
 
 use ringwise::app::{App, Core, HttpError, Request, Response, Result};
+use ringwise::net::TcpStream;
+use ringwise::{spawn, timeout};
 use std::{env, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 use tokio_postgres::{Client, Config, NoTls};
@@ -29,12 +31,12 @@ async fn client(core: &Core<State>) -> Result<Arc<Client>> {
         if let Some(client) = current.as_ref().filter(|client| !client.is_closed()) {
             return Ok(client.clone());
         }
-        let stream = core.connect(&database.address).await?;
+        let stream = TcpStream::connect(&database.address).await?;
         let (client, connection) = database.config.connect_raw(stream, NoTls).await?;
-        core.spawn_local(connection);
+        spawn(connection);
         Ok(current.insert(Arc::new(client)).clone())
     };
-    core.timeout(CONNECT_TIMEOUT, connected).await?
+    timeout(CONNECT_TIMEOUT, connected).await?
 }
 
 async fn read(request: Request, core: Core<State>) -> Result {

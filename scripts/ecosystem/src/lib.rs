@@ -16,7 +16,6 @@ use axum::{Json, Router};
 use deadpool_postgres::{Manager, Pool};
 use futures_util::stream;
 use serde::Serialize;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,7 +103,7 @@ async fn fetch_item(app: App, Path(number): Path<u32>) -> Result<String, Failure
 async fn events(Path(count): Path<u64>) -> impl IntoResponse {
     let events = stream::unfold(0, move |number| async move {
         tokio::time::sleep(EVENT_PERIOD).await;
-        (number < count).then(|| (Ok::<_, Infallible>(Event::default().data(number.to_string())), number + 1))
+        (number < count).then(|| (Ok::<_, !>(Event::default().data(number.to_string())), number + 1))
     });
     Sse::new(events).keep_alive(KeepAlive::new())
 }

@@ -6,7 +6,6 @@ use http_body_util::Full;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper::{Response, server::conn::http1, service::service_fn};
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -14,7 +13,7 @@ use std::task::{Context, Poll};
 pub const BODY: &[u8] = b"Hello, World!";
 
 pub fn serve(stream: impl Read + Write + Unpin) -> impl Future<Output = hyper::Result<()>> {
-    let service = service_fn(|_| async { Ok::<_, Infallible>(Response::new(Full::new(BODY))) });
+    let service = service_fn(|_| async { Ok::<_, !>(Response::new(Full::new(BODY))) });
     // Copying a short body is cheaper than a vectored write. With `half_close`, hyper does not read again while it responds.
     http1::Builder::new().writev(false).half_close(true).serve_connection(stream, service)
 }

@@ -8,9 +8,9 @@ use crate::operations::{self, Operation, Runtime};
 use crate::server::Workload;
 use crate::storage::{LOG_PATH, PAGE_BYTES, PAGES_PATH, check_page};
 use hyper_util::rt::TokioIo;
-use ringwise::app::{App, TcpStream, copy_bidirectional};
+use ringwise::app::App;
 use ringwise::fs::{AlignedBuffer, File};
-use ringwise::net::TcpListener;
+use ringwise::net::{TcpListener, TcpStream, copy_bidirectional};
 use ringwise::shards::Sharded;
 use ringwise::task::{Group, yield_now};
 use ringwise::{Builder, spawn};
@@ -35,8 +35,8 @@ pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
         Workload::Bulk(direction) => {
             App::new().accept(address, async move |client, _| bulk::serve(client, direction).await)
         }
-        Workload::Proxy(upstream, _) => App::new().accept(address, async move |mut client, core| {
-            let mut server = core.connect(upstream).await?;
+        Workload::Proxy(upstream, _) => App::new().accept(address, async move |mut client, _| {
+            let mut server = TcpStream::connect(upstream).await?;
             copy_bidirectional(&mut client, &mut server).await.map(drop)
         }),
         Workload::Operations(operation) => {

@@ -7,6 +7,7 @@ use super::error::HttpError;
 use super::handle::Core;
 use super::request::Request;
 use super::response::Response;
+use crate::task::try_spawn_blocking;
 use std::path::PathBuf;
 use std::sync::Arc;
 use web::encoding::Encodings;
@@ -69,7 +70,7 @@ impl Files {
         }
         let directory = self.directory.clone();
         let path = path.to_vec();
-        let found = core.blocking(move || directory.find(&path, encodings)).await?;
+        let found = try_spawn_blocking(move || directory.find(&path, encodings)).await?;
         found
             .map_err(|error| format!("cannot serve from {}: {error}", self.directory.root().display()).into())
     }
@@ -90,9 +91,9 @@ fn file_response<S: 'static>(file: FileResponse, core: Core<S>) -> Response {
 
 async fn read_piece<S: 'static>(body: &mut FileBody, core: &Core<S>) -> Result<Vec<u8>, HttpError> {
     match body.take(false, core.now()) {
-        Some(Next::Bytes(bytes)) if core.local.is_simulated => Ok(core.blocking(|| bytes).await?),
+        Some(Next::Bytes(bytes)) if core.local.is_simulated => Ok(try_spawn_blocking(|| bytes).await?),
         Some(Next::Bytes(bytes)) => Ok(bytes),
-        Some(Next::Blocked(read)) => Ok(core.blocking(|| read.run()).await??),
+        Some(Next::Blocked(read)) => Ok(try_spawn_blocking(|| read.run()).await??),
         Some(Next::Cached(..)) | None => unreachable!("the body is not empty, and ranges were not allowed"),
     }
 }

@@ -7,6 +7,7 @@ use super::handle::Core;
 use super::request::Request;
 use super::response::Response;
 use super::storage::Access;
+use crate::time::timeout;
 use std::time::Duration;
 
 /// The longest wait for the cluster. It covers a usual failover.
@@ -39,7 +40,7 @@ async fn readiness<S: 'static>(_: Request, core: Core<S>) -> Result<Response, Ht
         }
     }
     if core.data().is_replicated {
-        let read = core.timeout(PROBE_TIMEOUT, probe(&core)).await;
+        let read = timeout(PROBE_TIMEOUT, probe(&core)).await;
         read.map_err(|_| HttpError::new(503, "this node has not reached a majority"))??;
     }
     Ok(healthy())

@@ -64,7 +64,7 @@ impl Live {
                     let waker = core.local.connection_waker(id.conn());
                     let messages = matches!(producer.kind, Kind::Socket).then(|| Inbox::new(waker.clone()));
                     let outbox = Outbox::new(waker);
-                    let task = producer.start(outbox.clone(), messages.clone(), core.clone());
+                    let task = producer.start(outbox.clone(), messages.clone());
                     self.outputs.insert(id, Output { stream, outbox, messages, is_complete: None });
                     return Some(task);
                 }

@@ -3,7 +3,6 @@
 use super::builder::App;
 use super::error::HttpError;
 use super::handle::Core;
-use super::released::JoinHandle;
 use crate::executor::{Name, Operation, Role, main_task};
 use std::sync::Arc;
 
@@ -22,7 +21,7 @@ impl<S: 'static> App<S> {
         self.background(async move |core| {
             let own = core.clone();
             let task = task.clone();
-            let outcome = JoinHandle(main_task::spawn(&core.local, async move { task(own).await }));
+            let outcome = main_task::spawn(&core.local, async move { task(own).await });
             // This background task cannot wait for the outcome, because a shutdown would cancel it.
             let local = core.local.clone();
             core.local.start(Role::Local, Name::SPAWNED, async move {

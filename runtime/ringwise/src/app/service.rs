@@ -14,6 +14,7 @@ use crate::executor::{BoxFuture, Executor, Name, Role, Task};
 use crate::signal::SimSignals;
 use crate::signal::simulated::send_signal;
 use crate::signal::unix::SignalKind;
+use crate::time::sleep;
 use machine::{Address, ConnId, Context, ListenerId, NodeId, catch_panic};
 use parts::Parts;
 use sim::Simulation;
@@ -106,7 +107,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
                 if core.local.is_shutting_down() {
                     break;
                 }
-                core.sleep(BACKGROUND_RESTART_DELAY).await;
+                sleep(BACKGROUND_RESTART_DELAY).await;
             }
         };
         self.spawn(Role::Background, Name::BACKGROUND, Box::pin(task));

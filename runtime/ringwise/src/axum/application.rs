@@ -7,7 +7,6 @@ use axum::extract::Request;
 use axum::extract::connect_info::{Connected, IntoMakeServiceWithConnectInfo};
 use axum::response::Response;
 use axum::routing::{IntoMakeService, MethodRouter};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use tower_service::Service;
 
@@ -22,17 +21,14 @@ pub trait Application: 'static {
 }
 
 /// Creates the [`Routes`] of a connection from the address of its client.
-pub trait Factory:
-    Service<SocketAddr, Response: Routes, Error = Infallible> + Clone + Send + 'static
-{
-}
+pub trait Factory: Service<SocketAddr, Response: Routes, Error = !> + Clone + Send + 'static {}
 
-impl<F: Service<SocketAddr, Response: Routes, Error = Infallible> + Clone + Send + 'static> Factory for F {}
+impl<F: Service<SocketAddr, Response: Routes, Error = !> + Clone + Send + 'static> Factory for F {}
 
 /// Answers requests.
-pub trait Routes: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static {}
+pub trait Routes: Service<Request, Response = Response, Error = !> + Clone + Send + 'static {}
 
-impl<R: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static> Routes for R {}
+impl<R: Service<Request, Response = Response, Error = !> + Clone + Send + 'static> Routes for R {}
 
 impl Application for Router {
     fn into_factory(self) -> impl Factory {

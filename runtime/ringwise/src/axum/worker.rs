@@ -8,7 +8,6 @@ use crate::net::TcpListener;
 use crate::task::{JoinHandle, spawn, spawn_on, until_shutdown, yield_now};
 use crate::time;
 use machine::Address;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -26,12 +25,12 @@ const HANDOVER_DELAY: Duration = Duration::from_millis(1);
 pub(super) struct Workers(Vec<JoinHandle<io::Result<()>>>);
 
 /// The workers accept connections until this is dropped.
-pub(super) type Accepting = Vec<oneshot::Sender<Infallible>>;
+pub(super) type Accepting = Vec<oneshot::Sender<!>>;
 
 struct Worker<F> {
     factory: F,
     head_timeout: Duration,
-    stop_accepting: oneshot::Receiver<Infallible>,
+    stop_accepting: oneshot::Receiver<!>,
 }
 
 impl Workers {
@@ -115,7 +114,7 @@ impl<F: Factory> Worker<F> {
     }
 }
 
-async fn accept(listener: TcpListener, mut factory: impl Factory, protocols: Rc<Protocols>) -> Infallible {
+async fn accept(listener: TcpListener, mut factory: impl Factory, protocols: Rc<Protocols>) -> ! {
     loop {
         // After an error, the runtime delays the next attempt.
         let Ok((stream, client)) = listener.accept().await else { continue };

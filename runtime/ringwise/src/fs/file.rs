@@ -91,7 +91,7 @@ impl File {
         self.shared.flushed().await?.sync(false).await
     }
 
-    pub(crate) async fn open_with(path: &Path, flags: OpenFlags) -> io::Result<Self> {
+    pub(super) async fn open_with(path: &Path, flags: OpenFlags) -> io::Result<Self> {
         let file = open_descriptor(path, flags).await?;
         let shared = Rc::new(Shared {
             has_offsets: file.has_offsets().await?,

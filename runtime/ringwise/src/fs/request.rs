@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 struct Request<T>(JoinHandle<T>);
 
 /// Unlike the other functions, this one runs in the calling task, because its result is not `Send`.
-pub(crate) async fn open_descriptor(path: &Path, flags: OpenFlags) -> io::Result<Descriptor> {
+pub(super) async fn open_descriptor(path: &Path, flags: OpenFlags) -> io::Result<Descriptor> {
     let core = LocalCore::current();
     Descriptor::open(FileId(core.next_serial()), path, flags, &core.files).await
 }

@@ -108,7 +108,7 @@ impl TcpStream {
         handle
     }
 
-    pub(crate) async fn open(to: Address, is_tls: bool) -> io::Result<Self> {
+    async fn open(to: Address, is_tls: bool) -> io::Result<Self> {
         let tls = is_tls.then(|| Tls {
             server_name: match &to {
                 Address::Name(host, _) => host.clone(),

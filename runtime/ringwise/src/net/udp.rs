@@ -73,7 +73,7 @@ impl UdpSocket {
         self.set_options(UdpOptions { ttl, ..self.options() })
     }
 
-    pub(crate) async fn open(at: SocketAddr, is_shared: bool) -> io::Result<Self> {
+    async fn open(at: SocketAddr, is_shared: bool) -> io::Result<Self> {
         let core = LocalCore::current();
         Self::bind_through(UdpId(core.next_serial()), at, is_shared, &core.udp).await
     }

@@ -1,7 +1,7 @@
 //! Counts the allocations of streams and files, and checks the budget for the buffers that tasks keep.
 
 use crate::allocator::ALLOCATED;
-use ringwise::app::{App, AppService, Core};
+use ringwise::app::{App, AppService};
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::sim::{self, Simulation};
 use ringwise::{Blob, NodeId, Runtime, fs, spawn};
@@ -69,7 +69,7 @@ async fn stream_shares_a_blob_that_waits_for_its_peer() -> io::Result<()> {
 #[ringwise::test]
 async fn file_passes_one_buffer_to_the_kernel_and_back() -> io::Result<()> {
     let path = temporary_path("owned");
-    let file = Core::current().create_file(&path).await?;
+    let file = fs::File::create_new(&path).await?;
     fs::remove_file(path).await?;
     let mut buffer = vec![7; 300_000];
     let address = buffer.as_ptr();
@@ -90,7 +90,8 @@ async fn path_that_was_opened_before_shows_every_change() -> io::Result<()> {
     let path = temporary_path("known");
     let read = async || {
         let contents = fs::read(&path).await.map_err(|error| error.kind());
-        assert!(Core::current().read_file(&path).await.map_err(|error| error.kind()) == contents);
+        let through_file = async { fs::File::open(&path).await?.read_owned_at(Vec::new(), 1 << 20, 0).await };
+        assert!(through_file.await.map_err(|error| error.kind()) == contents);
         contents
     };
     for length in [10, 0, 20_000, 300_000, 10] {
@@ -131,7 +132,7 @@ async fn known_file_opens_and_closes_within_a_poll() -> io::Result<()> {
 
 #[ringwise::test]
 async fn loops_over_a_cached_file_let_sockets_run() -> io::Result<()> {
-    let file = Core::current().open_file("Cargo.toml").await?;
+    let file = fs::File::open("Cargo.toml").await?;
     let reading = spawn(async move { while file.read_at(&mut [0], 0).await.is_ok() {} });
     let opening = spawn(async { while fs::read("Cargo.toml").await.is_ok() {} });
     let reopening = spawn(async { while fs::File::open("Cargo.toml").await.is_ok() {} });

@@ -1,7 +1,7 @@
 //! `block_on`, the attributes, and tasks on several cores.
 
 use ringwise::app::{App, Core};
-use ringwise::task::{cores, spawn_on};
+use ringwise::task::{cores, random, spawn_on};
 use ringwise::time::{Duration, Instant};
 use ringwise::{Builder, CoreId, Runtime, block_on, sleep, spawn, spawn_blocking};
 use std::error::Error;
@@ -135,7 +135,7 @@ async fn a_real_test_fails_alone() {
 #[ringwise::test(seeds = 50)]
 #[should_panic(expected = "an unlucky seed")]
 async fn a_simulated_test_fails_if_any_seed_does() {
-    assert!(!Core::current().random().is_multiple_of(10), "an unlucky seed");
+    assert!(!random().is_multiple_of(10), "an unlucky seed");
 }
 
 #[ringwise::test(seeds = 1)]

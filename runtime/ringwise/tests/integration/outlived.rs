@@ -1,6 +1,5 @@
 //! Handles that have outlived their runtime. Each operation is polled once, so one that would wait fails its test.
 
-use ringwise::app::Core;
 use ringwise::fs::{self, AlignedBuffer, File};
 use ringwise::net::{TcpListener, TcpStream, UdpSocket, UnixListener, UnixStream, copy_bidirectional};
 use ringwise::task::{cores, spawn_on};
@@ -116,8 +115,6 @@ fn unix_sockets_fail() {
 #[test]
 fn listeners_fail() {
     check(async || TcpListener::bind("127.0.0.1:0").await, |listener| assert_fails(listener.accept()));
-    let mut released = block_on(async { Core::current().listen("127.0.0.1:0").await }).unwrap().unwrap();
-    assert!(catch_unwind(AssertUnwindSafe(|| poll_once(released.accept()))).is_err());
 }
 
 #[test]

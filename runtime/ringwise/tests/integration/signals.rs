@@ -4,7 +4,7 @@ use ringwise::app::{App, AppService, Core};
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::signal::unix::{SignalKind, raise, signal};
 use ringwise::signal::{SimSignals as _, ctrl_c, shutdown};
-use ringwise::task::spawn_on;
+use ringwise::task::{spawn_on, until_shutdown};
 use ringwise::{CoreId, NodeId, sim, sleep, spawn, timeout};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -99,7 +99,7 @@ fn workers_keep_their_streams_while_the_shutdown_waits_for_main() {
         let worker =
             spawn_on(CoreId(1), move || async move { TcpStream::connect(address).await?.read_u8().await });
         let (mut stream, _) = listener.accept().await?;
-        core.until_shutdown(std::future::pending::<()>()).await;
+        until_shutdown(std::future::pending::<()>()).await;
         sleep(SECOND).await;
         stream.write_u8(7).await?;
         assert_eq!(worker.await??, 7);
@@ -134,8 +134,8 @@ fn background_task_of_a_busy_core_receives_the_signal() {
 #[test]
 fn moved_stream_of_a_local_task_does_not_prolong_a_cancelled_main() {
     check_cleanup(App::with_state(|| true).main(async |core| {
-        let listener = core.listen("127.0.0.1:0").await?;
-        let stream = core.connect(listener.local_address()).await?;
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let stream = TcpStream::connect(listener.local_addr()?).await?;
         core.move_stream(stream, CoreId(1), async |mut stream, _| {
             spawn(async move { stream.next_chunk().await.is_ok() });
             Ok(())

@@ -8,9 +8,11 @@ mod send_file;
 mod simulated;
 
 use crate::allocator::{POISON, empty_quarantine};
-use ringwise::app::{App, Core, ReadHalf, WriteHalf, copy_bidirectional};
-use ringwise::net::{TcpListener, TcpStream, UnixListener};
-use ringwise::{Blob, CoreId, Rng, Seed, sleep, spawn, timeout};
+use ringwise::app::{App, Core};
+use ringwise::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use ringwise::net::{TcpListener, TcpStream, UnixListener, copy_bidirectional};
+use ringwise::task::random;
+use ringwise::{Blob, CoreId, Rng, Seed, fs, sleep, spawn, timeout};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -35,7 +37,7 @@ async fn disturbed<F: Future>(rng: &mut Rng, future: F) -> Option<F::Output> {
     timeout(if rng.below(2) == 0 { Duration::ZERO } else { Duration::MAX }, future).await.ok()
 }
 
-async fn send(mut to: WriteHalf, mut rest: &[u8], mut rng: Rng) -> io::Result<()> {
+async fn send(mut to: OwnedWriteHalf, mut rest: &[u8], mut rng: Rng) -> io::Result<()> {
     while !rest.is_empty() {
         let mut buffer = rest[..size(&mut rng).min(rest.len())].to_vec();
         if rng.below(4) == 0 {
@@ -53,13 +55,13 @@ async fn send(mut to: WriteHalf, mut rest: &[u8], mut rng: Rng) -> io::Result<()
     to.shutdown().await
 }
 
-async fn receive(mut from: ReadHalf, expected: &[u8], mut rng: Rng) -> io::Result<()> {
+async fn receive(mut from: OwnedReadHalf, expected: &[u8], mut rng: Rng) -> io::Result<()> {
     receive_part(&mut from, expected, &mut rng).await?;
     assert_eq!(from.next_chunk().await?, None);
     Ok(())
 }
 
-async fn receive_part(from: &mut ReadHalf, mut expected: &[u8], rng: &mut Rng) -> io::Result<()> {
+async fn receive_part(from: &mut OwnedReadHalf, mut expected: &[u8], rng: &mut Rng) -> io::Result<()> {
     // A blob must stay intact while further input arrives.
     let mut kept = (Blob::from(Vec::new()), expected);
     while !expected.is_empty() {
@@ -151,7 +153,7 @@ async fn plain_pair() -> io::Result<[TcpStream; 2]> {
 
 /// Sends data over a Unix socket, which the runtime reads even if it carries bulk data.
 async fn through_unix_socket(data: Rc<[u8]>, seed: Seed) -> io::Result<()> {
-    let path = std::env::temp_dir().join(format!("ringwise-transfers-{}.sock", Core::current().random()));
+    let path = std::env::temp_dir().join(format!("ringwise-transfers-{}.sock", random()));
     let listener = UnixListener::bind(&path).await?;
     let (_, writer) = ringwise::net::UnixStream::connect(&path).await?.into_split();
     let (reader, _writer) = listener.accept().await?.0.into_split();
@@ -170,10 +172,9 @@ fn evict(path: &Path) -> io::Result<()> {
 
 /// Writes and reads random parts of a file. The kernel may still be using the buffers of cancelled calls.
 async fn through_file(data: Rc<[u8]>, mut rng: Rng) -> io::Result<()> {
-    let core = Core::current();
-    core.create_dir_all(std::env::temp_dir()).await?;
-    let path = std::env::temp_dir().join(format!("ringwise-transfers-{}", core.random()));
-    let file = core.create_file(&path).await?;
+    fs::create_dir_all(std::env::temp_dir()).await?;
+    let path = std::env::temp_dir().join(format!("ringwise-transfers-{}", random()));
+    let file = fs::File::create_new(&path).await?;
     file.write_all_at(&data, 0).await?;
     for round in 0..60 {
         if round % 20 == 0 && path.exists() {
@@ -190,7 +191,7 @@ async fn through_file(data: Rc<[u8]>, mut rng: Rng) -> io::Result<()> {
             disturbed(&mut rng, file.read_owned_at(Vec::new(), part.len(), offset)).await.transpose()?;
         assert!(read.is_none_or(|bytes| bytes == part), "the file has wrong bytes");
     }
-    core.remove_file(path).await
+    fs::remove_file(path).await
 }
 
 /// With `is_over_budget`, the runtime may reset any stream.

@@ -202,7 +202,7 @@ fn a_panic_anywhere_fails_the_test_unless_it_is_allowed() {
 }
 
 #[test]
-fn released_simulations_fail_on_a_panic_only_on_request() {
+fn simulations_of_services_fail_on_a_panic_only_on_request() {
     for in_task in [false, true] {
         let app = App::new().accept("127.0.0.1:7000", async move |_, _| {
             assert!(in_task, "planted");

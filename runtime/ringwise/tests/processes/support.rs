@@ -1,6 +1,7 @@
 //! Helpers for tests whose servers run in another process.
 
 use libtest_mimic::Trial;
+use ringwise::timeout;
 use std::net::SocketAddr;
 use std::process::Child;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -50,6 +51,6 @@ pub(crate) fn trial(name: &str, test: fn()) -> Trial {
 }
 
 /// Drops a future soon after its first request has started.
-pub(crate) async fn abandon<S: 'static>(core: &ringwise::app::Core<S>, future: impl Future) {
-    let _ = core.timeout(Duration::from_micros(1), future).await;
+pub(crate) async fn abandon(future: impl Future) {
+    let _ = timeout(Duration::from_micros(1), future).await;
 }

@@ -6,9 +6,9 @@ mod udp;
 
 use crate::support::{Process, trial, wait_for};
 use libtest_mimic::Trial;
-use ringwise::app::{App, AppService, Core, Result};
-use ringwise::{NodeId, Runtime, sim};
-use std::io::ErrorKind;
+use ringwise::app::{App, AppService, Result};
+use ringwise::net::UdpSocket;
+use ringwise::{NodeId, Runtime, sim, sleep, spawn};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -25,18 +25,18 @@ pub(crate) fn trials() -> Vec<Trial> {
     shared.into_iter().chain(faults::trials()).collect()
 }
 
-async fn check_all(core: &Core, has_ipv6: bool) -> Result<()> {
-    files::check_all(core).await?;
-    udp::check_all(core, "127.0.0.1:0").await?;
+async fn check_all(has_ipv6: bool) -> Result<()> {
+    files::check_all().await?;
+    udp::check_all("127.0.0.1:0").await?;
     if has_ipv6 {
-        udp::check_all(core, "[::1]:0").await?;
-        udp::ipv6_wildcard_excludes_ipv4(core).await?;
+        udp::check_all("[::1]:0").await?;
+        udp::ipv6_wildcard_excludes_ipv4().await?;
     }
     Ok(())
 }
 
 fn simulate() {
-    let app = App::new().main(async |core| check_all(&core, true).await);
+    let app = App::new().main(async |_| check_all(true).await);
     sim::seeds(3).cores(2).run(app, |sim: &mut sim::Simulation<AppService>| {
         sim.run_until(|sim| sim.drained(NodeId(0)));
     });
@@ -46,7 +46,6 @@ fn run_child(driver: Option<&str>) {
     let name = format!("task-io-{}-{}", std::process::id(), driver.unwrap_or("default"));
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     std::fs::create_dir_all(&directory).unwrap();
-    assert!(Command::new("mkfifo").arg(directory.join("fifo")).status().unwrap().success());
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.current_dir(&directory).env(AS_CHILD, "1").envs(driver.map(|driver| ("RINGWISE_IO", driver)));
     let mut child = Process(command.spawn().unwrap());
@@ -61,14 +60,13 @@ pub(crate) fn run_if_child() -> bool {
     }
     let before = files_and_sockets();
     let has_ipv6 = std::net::UdpSocket::bind("[::1]:0").is_ok();
-    let app = App::new().main(async move |core| {
+    let app = App::new().main(async move |_| {
         let before = files_and_sockets();
-        check_all(&core, has_ipv6).await?;
-        assert_eq!(core.open_file("fifo").await.unwrap_err().kind(), ErrorKind::InvalidInput);
+        check_all(has_ipv6).await?;
         while files_and_sockets() > before {
-            core.sleep(Duration::from_millis(10)).await;
+            sleep(Duration::from_millis(10)).await;
         }
-        leave_requests_in_flight(&core).await
+        leave_requests_in_flight().await
     });
     Runtime::new(app).serve().unwrap();
     wait_for(|| (files_and_sockets() == before).then_some(()));
@@ -84,12 +82,12 @@ fn files_and_sockets() -> usize {
         .count()
 }
 
-async fn leave_requests_in_flight(core: &Core) -> Result<()> {
+async fn leave_requests_in_flight() -> Result<()> {
     for _ in 0..8 {
-        let socket = core.bind_udp("127.0.0.1:0").await?;
-        core.spawn_local(async move { socket.recv_from(&mut []).await });
-        let file = core.create_file("busy").await?;
-        core.spawn_local(async move {
+        let socket = UdpSocket::bind("127.0.0.1:0").await?;
+        spawn(async move { socket.recv_from(&mut []).await });
+        let file = files::create_readable("busy").await?;
+        spawn(async move {
             let mut buffer = vec![1; 100_000];
             loop {
                 file.write_all_at(&buffer, 0).await.unwrap();

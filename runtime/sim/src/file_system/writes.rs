@@ -5,9 +5,14 @@ use super::requests::{DiskState, Execution};
 use super::tree::{Entry, Inode};
 use super::{FileKey, FileSystem, OpenFile, check_alignment};
 use machine::errno::{EBADF, EIO, EISDIR, ENOSPC};
-use machine::file_io::{BLOCK, OpenFlags, OpenMode};
+use machine::file_io::{BLOCK, OpenFlags};
 use std::io;
 use std::path::Path;
+
+/// Returns the flags with which a file is opened in order to replace its contents.
+pub(super) fn replacing() -> OpenFlags {
+    OpenFlags { write: true, create: true, truncate: true, ..OpenFlags::default() }
+}
 
 impl FileSystem {
     /// Empties or creates a file and then writes it, as `std::fs::write` does.
@@ -17,7 +22,7 @@ impl FileSystem {
         bytes: &[u8],
         execution: &mut Execution<'_>,
     ) -> io::Result<()> {
-        let flags = OpenFlags::of_mode(OpenMode::Truncate);
+        let flags = replacing();
         let inode = self.open(path, flags, execution.time)?.file().ok_or(EISDIR)?;
         let count = self.write(inode, flags, 0, bytes, execution)?;
         if count < bytes.len() { Err(ENOSPC.into()) } else { Ok(()) }

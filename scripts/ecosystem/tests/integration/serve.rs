@@ -12,7 +12,6 @@ use ringwise::axum::{Application, serve};
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::{Runtime, task};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::future::{Ready, pending, ready};
 use std::io::{ErrorKind, Write, read_to_string};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -157,10 +156,10 @@ async fn service_is_called_only_when_it_is_ready() {
 
     impl tower_service::Service<Request> for Slow {
         type Response = Response;
-        type Error = Infallible;
-        type Future = Ready<Result<Response, Infallible>>;
+        type Error = !;
+        type Future = Ready<Result<Response, !>>;
 
-        fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
             self.0 += 1;
             cx.waker().wake_by_ref();
             if self.0 < 3 { Poll::Pending } else { Poll::Ready(Ok(())) }

@@ -7,8 +7,10 @@ use futures_util::stream;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use ringwise::app::{App, AppService, Core, Result};
+use ringwise::net::TcpStream;
 use ringwise::sim::{self, Faults, Setup, Simulation};
-use ringwise::{CoreId, NodeId};
+use ringwise::task::random;
+use ringwise::{CoreId, NodeId, sleep, spawn, timeout};
 use std::io;
 use std::time::Duration;
 use tower_http::timeout::TimeoutLayer;
@@ -46,25 +48,25 @@ fn client() -> App<Outcomes> {
             if let Err(error) = use_connection(&core).await {
                 core.state(|outcomes| outcomes.push(Outcome::Failed(error.to_string())));
             }
-            core.sleep(PAUSE).await;
+            sleep(PAUSE).await;
         }
     })
 }
 
 /// Sends requests on a new connection until one fails.
 async fn use_connection(core: &Core<Outcomes>) -> Result<()> {
-    let stream = core.timeout(TIMEOUT, core.connect("node0:80")).await??;
+    let stream = timeout(TIMEOUT, TcpStream::connect("node0:80")).await??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    core.spawn_local(connection);
+    spawn(connection);
     loop {
-        let outcome = core.timeout(TIMEOUT, echo(&mut sender, core)).await??;
+        let outcome = timeout(TIMEOUT, echo(&mut sender)).await??;
         core.state(|outcomes| outcomes.push(outcome));
-        core.sleep(PAUSE).await;
+        sleep(PAUSE).await;
     }
 }
 
-async fn echo(sender: &mut http1::SendRequest<Body>, core: &Core<Outcomes>) -> Result<Outcome> {
-    let sent = core.random().to_string().repeat(1 << (core.random() % 13));
+async fn echo(sender: &mut http1::SendRequest<Body>) -> Result<Outcome> {
+    let sent = random().to_string().repeat(1 << (random() % 13));
     sender.ready().await?;
     let response = sender.send_request(hyper::Request::post("/").body(Body::from(sent.clone()))?).await?;
     let is_ok = response.status() == 200;
@@ -185,7 +187,7 @@ fn main_outlives_a_spawned_server_only_if_it_awaits_the_shutdown() {
                 ringwise::signal::shutdown().await;
             }
             server.await??;
-            core.sleep(TIMEOUT).await;
+            sleep(TIMEOUT).await;
             core.state(|has_cleaned_up| *has_cleaned_up = true);
             Ok(())
         });

@@ -1,7 +1,7 @@
 //! The functions of tokio work on the cores and in the blocking pool.
 
-use ringwise::app::{App, Core};
-use ringwise::task::{cores, spawn_on};
+use ringwise::app::App;
+use ringwise::task::{cores, spawn_on, try_spawn_blocking};
 use ringwise::{Runtime, block_on};
 use std::future::pending;
 use std::sync::{Arc, mpsc};
@@ -30,7 +30,7 @@ async fn every_core_and_the_pool_can_use_tokio() {
     }
     let work = || Handle::current().block_on(use_tokio());
     ringwise::spawn_blocking(work).await.unwrap();
-    Core::current().blocking(work).await.unwrap();
+    try_spawn_blocking(work).await.unwrap();
 }
 
 #[test]

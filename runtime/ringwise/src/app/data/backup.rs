@@ -9,6 +9,7 @@ use crate::app::storage::{
 };
 use crate::durable_map::{Operation, PINNED, read_record, write_record};
 use crate::executor::join_handle::await_each;
+use crate::task::try_spawn_blocking;
 use machine::CoreId;
 
 const MAGIC: &[u8] = b"ringwise backup 1\n";
@@ -35,10 +36,10 @@ impl<S: 'static> Core<S> {
             Ok(part)
         };
         let parts = owners(self).map(|owner| request(self, owner, Kind::Read, all_keys(), copy));
-        let (core, parts) = (self.clone(), await_each(parts.collect()));
+        let parts = await_each(parts.collect());
         async move {
             let parts = parts.await.into_iter().collect::<Result<Vec<_>, _>>()?;
-            Ok(core.blocking(|| assemble(MAGIC, parts)).await?)
+            Ok(try_spawn_blocking(|| assemble(MAGIC, parts)).await?)
         }
     }
 }

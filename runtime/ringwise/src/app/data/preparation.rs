@@ -9,6 +9,7 @@ use crate::app::error::HttpError;
 use crate::app::handle::{Core, Job};
 use crate::app::storage::Scope;
 use crate::executor::join_handle::await_each;
+use crate::time::sleep;
 use machine::CoreId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl Preparation {
             if is_replicated {
                 open(core);
             }
-            core.sleep(RETRY_DELAY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -154,6 +155,6 @@ async fn resign_when_outdated<S: 'static>(core: &Core<S>) {
             }
             drop(core.submit::<()>(CoreId(0), Job::Resign));
         }
-        core.sleep(SCHEMA_CHECK_INTERVAL).await;
+        sleep(SCHEMA_CHECK_INTERVAL).await;
     }
 }

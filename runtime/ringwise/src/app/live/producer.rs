@@ -3,9 +3,9 @@
 use super::inbox::Inbox;
 use super::outbox::Outbox;
 use crate::app::error::HttpError;
-use crate::app::handle::Core;
 use crate::executor::BoxFuture;
 use crate::executor::parked::Parked;
+use crate::time::sleep;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
@@ -51,17 +51,16 @@ impl Producer {
     }
 
     /// Returns a task that runs the producer until it ends or its outbox is closed.
-    pub(super) fn start<S: 'static>(
+    pub(super) fn start(
         self,
         outbox: Outbox,
         messages: Option<Inbox<Message>>,
-        core: Core<S>,
     ) -> BoxFuture<Result<(), HttpError>> {
         Box::pin(async move {
             let mut task = (self.run)(outbox.clone(), messages);
             let mut cancelled = pin!(async {
                 if outbox.closed().await {
-                    core.sleep(LINGER_MAX).await;
+                    sleep(LINGER_MAX).await;
                 }
             });
             poll_fn(|cx| match task.as_mut().poll(cx) {

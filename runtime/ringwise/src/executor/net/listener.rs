@@ -33,7 +33,7 @@ impl TcpListener {
         &self.binding.address
     }
 
-    pub(crate) fn has_outlived_runtime(&self) -> bool {
+    fn has_outlived_runtime(&self) -> bool {
         self.backlog.changed.is_raised()
     }
 

@@ -11,7 +11,6 @@ use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -76,11 +75,6 @@ impl TcpStream {
     #[must_use]
     pub fn peer_address(&self) -> Address {
         self.0.connection.borrow().peer.clone()
-    }
-
-    /// Like [`local_addr`](Self::local_addr), but returns `None` for a Unix socket.
-    pub async fn local_address(&self) -> Option<SocketAddr> {
-        self.0.socket().local_address().ok()
     }
 
     /// Returns the result of the TLS handshake, or `None` for a plain connection.

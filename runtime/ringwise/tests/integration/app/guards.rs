@@ -3,10 +3,11 @@
 use super::{Counter, get, open, read_until, send, simulate};
 use ringwise::app::{App, ClientRequest, Core, HttpError, Request, Response, Result};
 use ringwise::http::Method;
+use ringwise::sleep;
 use std::time::Duration;
 
-async fn user(request: &Request, core: Core) -> Result<String> {
-    core.sleep(Duration::from_secs(1)).await;
+async fn user(request: &Request, _: Core) -> Result<String> {
+    sleep(Duration::from_secs(1)).await;
     match request.cookie("user") {
         None => Err(HttpError::new(401, "log in")),
         Some("expired") => Err(HttpError::from_response(Response::redirect("/open"))),

@@ -4,7 +4,8 @@ use super::real_cores::{self, address};
 use super::streams::check;
 use ringwise::app::App;
 use ringwise::net::{TcpListener, TcpStream, UnixListener, UnixStream, lookup_host};
-use ringwise::{CoreId, Runtime, spawn, task, timeout};
+use ringwise::task::until_shutdown;
+use ringwise::{CoreId, Runtime, sleep, spawn, task, timeout};
 use std::io::ErrorKind;
 use std::process::{self, Command};
 use std::time::Duration;
@@ -120,21 +121,21 @@ fn shutdown_leaves_the_backlog_to_the_task() {
     const CLIENTS: u8 = 20;
     // The end of the other main task begins the shutdown.
     let app = App::with_state(|| false).main(async |core| {
-        let mut listener = core.listen(address(0)).await?;
+        let listener = TcpListener::bind(address(0)).await?;
         for number in 0..CLIENTS {
-            core.connect(listener.local_address()).await?.write_all(&[number]).await?;
+            TcpStream::connect(listener.local_addr()?).await?.write_all(&[number]).await?;
         }
         core.state(|has_clients| *has_clients = true);
-        core.until_shutdown(std::future::pending::<()>()).await;
+        until_shutdown(std::future::pending::<()>()).await;
         for number in 0..CLIENTS {
-            let mut client = core.until_shutdown(listener.accept()).await.ok_or("a client was lost")?;
+            let (mut client, _) = until_shutdown(listener.accept()).await.ok_or("a client was lost")??;
             assert_eq!(client.next_bytes(1).await?, [number]);
         }
         Ok(())
     });
     check(app, async |core| {
         while !core.state(|has_clients| *has_clients) {
-            core.sleep(Duration::from_millis(5)).await;
+            sleep(Duration::from_millis(5)).await;
         }
         Ok(())
     });
@@ -142,8 +143,8 @@ fn shutdown_leaves_the_backlog_to_the_task() {
 
 #[test]
 fn failed_bind_frees_its_port() {
-    let app = App::new().listen(address(0)).main(async |core| {
-        assert!(core.listen_tls(address(4709)).await.unwrap_err().to_string().contains("certificate"));
+    let app = App::new().listen(address(0)).main(async |_| {
+        assert!(TcpListener::bind_tls(address(4709)).await.unwrap_err().to_string().contains("certificate"));
         std::net::TcpListener::bind(address(4709))?;
         Ok(())
     });

@@ -2,14 +2,14 @@
 
 use super::sockets::HANDSHAKE;
 use super::{Counter, get, open, read_until, simulate};
-use ringwise::SimHttp;
 use ringwise::app::{App, ClientRequest, HttpError, Request, Response};
+use ringwise::{SimHttp, sleep};
 use std::future::pending;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 
 #[test]
-fn released_types_keep_their_auto_traits() {
+fn requests_responses_and_apps_have_their_auto_traits() {
     fn check<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + std::fmt::Debug>() {}
     fn check_app<T: Send + Sync + Unpin + Clone>() {}
     check::<(Request, Response, HttpError)>();
@@ -171,11 +171,11 @@ fn client_that_stops_reading_is_disconnected_but_a_slow_one_is_not() {
 }
 
 fn finite() -> App {
-    App::new().get("/{kind}", async |request, core| {
+    App::new().get("/{kind}", async |request, _| {
         let response = Response::stream("text/plain", async move |body| {
             body.send("one ").await?;
             body.send("").await?;
-            core.sleep(Duration::from_secs(1)).await;
+            sleep(Duration::from_secs(1)).await;
             match request.path() {
                 "/error" => Err("secret")?,
                 "/panic" => panic!("secret"),

@@ -2,6 +2,7 @@
 
 use super::{get, send, simulate};
 use ringwise::app::{App, ClientRequest, HttpError, Response};
+use ringwise::task::try_spawn_blocking;
 use ringwise::{CoreId, SimHttp};
 
 #[test]
@@ -66,7 +67,7 @@ fn failures_and_panics_get_a_status_without_their_details() {
         "/panic" => panic!("secret"),
         "/call" => core.call(CoreId(1), |()| panic!("secret")).await,
         "/core" => core.call(CoreId(9), |()| Ok(Response::empty(200))).await,
-        "/work" => core.blocking(|| panic!("secret")).await?,
+        "/work" => try_spawn_blocking(|| panic!("secret")).await?,
         "/fetch" => Ok(Response::empty(core.fetch(ClientRequest::get("secret")).await?.status)),
         "/login" => Err(HttpError::from_response(Response::redirect("/"))),
         _ => Err(HttpError::new(409, "taken")),

@@ -2,10 +2,10 @@
 
 use super::real_cores::{self, address};
 use super::{Counter, Sim};
-use ringwise::app::{App, ClientRequest, Reply, Table, TcpStream};
-use ringwise::net::UdpSocket;
+use ringwise::app::{App, ClientRequest, Reply, Table};
+use ringwise::net::{TcpListener, TcpStream, UdpSocket};
 use ringwise::sim::{self, Faults};
-use ringwise::task::{spawn_blocking, spawn_on};
+use ringwise::task::{delay_shutdown, spawn_blocking, spawn_on, until_shutdown};
 use ringwise::{CoreId, MockResponse, NodeId, Runtime, SimHttp, sleep, spawn};
 use std::cell::Cell;
 use std::future::pending;
@@ -34,15 +34,12 @@ fn next_core() -> CoreId {
 
 /// Starts a task for which the shutdown waits.
 fn work(task: impl Future<Output = ()> + 'static) {
-    Core::current().spawn(async {
-        task.await;
-        Ok(())
-    });
+    spawn(delay_shutdown(task));
 }
 
 async fn stream_pair() -> [TcpStream; 2] {
-    let mut listener = Core::current().listen(address(0)).await.unwrap();
-    [Core::current().connect(listener.local_address()).await.unwrap(), listener.accept().await]
+    let listener = TcpListener::bind(address(0)).await.unwrap();
+    [TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), listener.accept().await.unwrap().0]
 }
 
 /// Opens sockets in a local task of this core. That task uses them when the returned closure is called.
@@ -83,7 +80,7 @@ fn app<F: Future<Output = ()> + 'static>(finished: Counter, pass_on: fn(Finish) 
         let finish = spawn_on(CoreId(core.shard().cores - 1), || open_sockets(finished)).await?;
         let [spare, _] = stream_pair().await;
         work(async move {
-            core.until_shutdown(pending::<()>()).await;
+            until_shutdown(pending::<()>()).await;
             sleep(MOMENT).await;
             SPARE_STREAM.set(Some(spare));
             pass_on(finish).await;
@@ -192,9 +189,9 @@ fn work_follows_a_blocking_closure() {
 
 #[test]
 fn shutdown_awaits_the_last_write_on_another_core() {
-    let app = App::new().main(async |core| {
+    let app = App::new().main(async |_| {
         work(async move {
-            core.until_shutdown(pending::<()>()).await;
+            until_shutdown(pending::<()>()).await;
             sleep(SECOND).await;
             let write = || async { ringwise::fs::File::create("file").await?.write_all(b"last").await };
             spawn_on(next_core(), write).await.unwrap().unwrap();

@@ -3,6 +3,7 @@
 use super::{Counter, Sim, get, open, read_until, simulate};
 use ringwise::app::{App, Message, Response};
 use ringwise::sim::Client;
+use ringwise::sleep;
 use std::time::Duration;
 
 pub(super) const HANDSHAKE: &str = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n\
@@ -33,8 +34,8 @@ fn expect(sim: &mut Sim, client: Client, bytes: &[u8]) {
 }
 
 fn echo() -> App {
-    App::new().get("/", async |_, core| {
-        core.sleep(Duration::from_millis(5)).await;
+    App::new().get("/", async |_, _| {
+        sleep(Duration::from_millis(5)).await;
         Ok(Response::socket(async |socket| {
             loop {
                 match socket.receive().await {
@@ -97,11 +98,11 @@ fn client_that_does_not_read_loses_no_message() {
 fn messages_before_a_close_are_handled_and_then_the_closure_is_cancelled() {
     let handled = Counter::default();
     let counter = handled.clone();
-    let app = App::new().get("/{kind}", async move |request, core| {
+    let app = App::new().get("/{kind}", async move |request, _| {
         let handled = counter.clone();
         Ok(Response::socket(async move |socket| {
             while request.path() == "/reader" && socket.receive().await.is_some() {
-                core.sleep(Duration::from_millis(100)).await;
+                sleep(Duration::from_millis(100)).await;
                 handled.add(1);
             }
             std::future::pending().await
@@ -121,9 +122,9 @@ fn messages_before_a_close_are_handled_and_then_the_closure_is_cancelled() {
 
 #[test]
 fn busy_closure_does_not_make_its_client_time_out() {
-    let app = App::new().get("/", async |_, core| {
+    let app = App::new().get("/", async |_, _| {
         Ok(Response::socket(async move |socket| {
-            core.sleep(Duration::from_secs(100)).await;
+            sleep(Duration::from_secs(100)).await;
             while socket.receive().await != Some(Message::Text("last".into())) {}
             socket.send("done").await
         }))

@@ -2,9 +2,11 @@
 
 use super::real_cores::{self, address};
 use super::{Counter, Sim, get, simulate};
-use ringwise::app::{App, Core, Reply, Response, Result, TcpStream, copy_bidirectional};
+use ringwise::app::{App, Core, Reply, Response, Result};
+use ringwise::net::{TcpListener, TcpStream, UnixStream, copy_bidirectional};
 use ringwise::sim::{self, Faults};
-use ringwise::{CoreId, NodeId, Runtime};
+use ringwise::task::{JoinError, until_shutdown, yield_now};
+use ringwise::{CoreId, NodeId, Runtime, sleep, spawn, timeout};
 use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -21,8 +23,8 @@ async fn echo<S>(mut client: TcpStream, _: Core<S>) -> io::Result<()> {
 }
 
 fn proxy() -> App {
-    App::new().accept(address(OTHER), async |mut client, core| {
-        copy_bidirectional(&mut client, &mut core.connect(address(ECHO)).await?).await.map(drop)
+    App::new().accept(address(OTHER), async |mut client, _| {
+        copy_bidirectional(&mut client, &mut TcpStream::connect(address(ECHO)).await?).await.map(drop)
     })
 }
 
@@ -38,8 +40,8 @@ pub(super) fn check<S: 'static>(
     });
 }
 
-fn unix_address() -> String {
-    format!("unix:/tmp/ringwise-streams-{}.sock", std::process::id())
+fn socket_path() -> String {
+    format!("/tmp/ringwise-streams-{}.sock", std::process::id())
 }
 
 fn pattern(length: usize) -> Vec<u8> {
@@ -48,9 +50,9 @@ fn pattern(length: usize) -> Vec<u8> {
 
 #[test]
 fn proxy_passes_all_bytes_and_both_half_closes() {
-    check(proxy(), async |core| {
-        let (mut reader, mut writer) = core.connect(address(OTHER)).await?.into_split();
-        core.spawn_local(async move { writer.write_all(&pattern(700_000)).await });
+    check(proxy(), async |_| {
+        let (mut reader, mut writer) = TcpStream::connect(address(OTHER)).await?.into_split();
+        spawn(async move { writer.write_all(&pattern(700_000)).await });
         assert!(reader.next_bytes(700_000).await? == pattern(700_000));
         assert_eq!(reader.read(&mut [0]).await?, 0);
         Ok(())
@@ -59,17 +61,17 @@ fn proxy_passes_all_bytes_and_both_half_closes() {
 
 #[test]
 fn reader_that_stops_slows_its_writer_and_nobody_else() {
-    check(proxy(), async |core| {
-        let mut stream = core.connect(address(OTHER)).await?;
+    check(proxy(), async |_| {
+        let mut stream = TcpStream::connect(address(OTHER)).await?;
         let block = pattern(50_000);
         // The kernel has larger socket buffers than the simulator.
         let blocks_max = if real_cores::is_running() { 3000 } else { 100 };
         let mut blocks = 0;
-        while core.timeout(SECOND, stream.write_all(&block)).await.is_ok() {
+        while timeout(SECOND, stream.write_all(&block)).await.is_ok() {
             blocks += 1;
             assert!(blocks < blocks_max, "the writer is never slowed");
         }
-        let mut other = core.connect(address(OTHER)).await?;
+        let mut other = TcpStream::connect(address(OTHER)).await?;
         other.write_all(b"!").await?;
         assert_eq!(other.next_bytes(1).await?, b"!");
         stream.shutdown().await?;
@@ -83,11 +85,11 @@ fn reader_that_stops_slows_its_writer_and_nobody_else() {
 
 #[test]
 fn cancelled_and_failed_reads_lose_nothing() {
-    check(App::new(), async |core| {
-        let mut stream = core.connect(address(ECHO)).await?;
+    check(App::new(), async |_| {
+        let mut stream = TcpStream::connect(address(ECHO)).await?;
         stream.write_all(b"half a ").await?;
-        assert!(core.timeout(SECOND, stream.next_line(100)).await.is_err());
-        assert!(core.timeout(SECOND, stream.read_exact(&mut [0; 8])).await.is_err());
+        assert!(timeout(SECOND, stream.next_line(100)).await.is_err());
+        assert!(timeout(SECOND, stream.read_exact(&mut [0; 8])).await.is_err());
         stream.write_all(b"line\r\n\nrest").await?;
         stream.shutdown().await?;
         assert_eq!(stream.next_line(12).await.unwrap_err().kind(), ErrorKind::InvalidData);
@@ -104,36 +106,36 @@ fn cancelled_and_failed_reads_lose_nothing() {
 
 #[test]
 fn dropped_listener_closes_its_port_and_its_backlog() {
-    check(App::new(), async |core| {
-        for address in [address(0), address(OTHER), address(OTHER), unix_address()] {
-            let mut listener = core.listen(address).await?;
-            let address = listener.local_address().clone();
-            core.connect(&address).await?.write_all(b"early").await?;
-            assert_eq!(listener.accept().await.next_bytes(5).await?, b"early");
-            let mut waiting = core.connect(&address).await?;
+    check(App::new(), async |_| {
+        for address in [address(0), address(OTHER), address(OTHER)] {
+            let listener = TcpListener::bind(address).await?;
+            let address = listener.local_addr()?;
+            TcpStream::connect(address).await?.write_all(b"early").await?;
+            assert_eq!(listener.accept().await?.0.next_bytes(5).await?, b"early");
+            let mut waiting = TcpStream::connect(address).await?;
             drop(listener);
             assert_eq!(waiting.next_chunk().await.unwrap_or(None), None);
-            assert_eq!(core.connect(&address).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+            assert_eq!(TcpStream::connect(address).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
         }
-        assert_eq!(core.connect("localhost").await.unwrap_err().kind(), ErrorKind::InvalidInput);
+        assert_eq!(TcpStream::connect("localhost").await.unwrap_err().kind(), ErrorKind::InvalidInput);
         Ok(())
     });
 }
 
 #[test]
 fn panic_or_abort_ends_one_task_and_drops_its_values() {
-    check(App::new().accept(address(OTHER), async |_, _| panic!("in a handler")), async |core| {
-        assert_eq!(core.connect(address(OTHER)).await?.next_chunk().await?, None);
-        let panicked: io::Result<()> = core.spawn_local(async { panic!("in a task") }).await;
+    check(App::new().accept(address(OTHER), async |_, _| panic!("in a handler")), async |_| {
+        assert_eq!(TcpStream::connect(address(OTHER)).await?.next_chunk().await?, None);
+        let panicked: Result<(), JoinError> = spawn(async { panic!("in a task") }).await;
         assert!(panicked.unwrap_err().to_string().contains("in a task"));
         let counter = Counter::default();
         let held = counter.clone();
-        let task = core.spawn_local(async move { held.add(pending().await) });
-        core.yield_now().await;
+        let task = spawn(async move { held.add(pending().await) });
+        yield_now().await;
         task.abort();
-        assert_eq!(task.await.unwrap_err().kind(), ErrorKind::Interrupted);
+        assert!(task.await.unwrap_err().is_cancelled());
         assert_eq!(counter.holders(), 0);
-        assert_eq!(core.spawn_local(async { 7 }).await?, 7);
+        assert_eq!(spawn(async { 7 }).await?, 7);
         Ok(())
     });
 }
@@ -167,7 +169,7 @@ fn moved_stream_keeps_its_input_its_output_and_its_half_close() {
         let keys: Vec<_> = (0..100).map(|key| key.to_string()).collect();
         let owners: Vec<_> = keys.iter().map(|key| core.owner(key).0 as u8).collect();
         assert!((0..3).all(|core| owners.contains(&core)));
-        let mut stream = core.connect(address(OTHER)).await?;
+        let mut stream = TcpStream::connect(address(OTHER)).await?;
         stream.write_all((keys.join("\n") + "\n").as_bytes()).await?;
         stream.shutdown().await?;
         assert_eq!(stream.next_bytes(100).await?, owners);
@@ -179,7 +181,7 @@ fn moved_stream_keeps_its_input_its_output_and_its_half_close() {
 #[test]
 fn stream_moves_after_its_shutdown() {
     check(App::with_state(Vec::new), async |core| {
-        move_while_receiving(core.connect(address(ECHO)).await?, core).await
+        move_while_receiving(TcpStream::connect(address(ECHO)).await?, core).await
     });
 }
 
@@ -194,7 +196,7 @@ async fn move_while_receiving(mut stream: TcpStream, core: Core<Vec<u8>>) -> Res
         Ok(())
     });
     while core.state(|received| received.is_empty()) {
-        core.sleep(SECOND / 100).await;
+        sleep(SECOND / 100).await;
     }
     assert!(core.state(|received| *received == pattern(200_000)[1..]));
     Ok(())
@@ -204,16 +206,17 @@ async fn move_while_receiving(mut stream: TcpStream, core: Core<Vec<u8>>) -> Res
 #[test]
 fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
     let app = App::with_state(Vec::new).accept_tls(address(ECHO), echo).main(async |core| {
-        assert_eq!(core.connect_tls(address(ECHO)).await.unwrap_err().kind(), ErrorKind::InvalidData);
+        assert_eq!(TcpStream::connect_tls(address(ECHO)).await.unwrap_err().kind(), ErrorKind::InvalidData);
         let tls = Some(ringwise::Tls { server_name: "echo".into() });
-        let dial =
-            |to| core.dial(ringwise::Dial { to, from: None, tls: tls.clone(), by: core.now() + 60 * SECOND });
-        let mut listener = core.listen_tls(address(0)).await?;
-        let _silent = core.connect(listener.local_address()).await?;
-        let mut early = dial(listener.local_address().clone()).await?;
+        let dial = |to| {
+            TcpStream::dial(ringwise::Dial { to, from: None, tls: tls.clone(), by: core.now() + 60 * SECOND })
+        };
+        let listener = TcpListener::bind_tls(address(0)).await?;
+        let _silent = TcpStream::connect(listener.local_addr()?).await?;
+        let mut early = dial(listener.local_addr()?.into()).await?;
         early.write_all(&pattern(200_000)).await?;
         early.shutdown().await?;
-        assert!(listener.accept().await.next_bytes(200_000).await? == pattern(200_000));
+        assert!(listener.accept().await?.0.next_bytes(200_000).await? == pattern(200_000));
         let stream = dial(ringwise::Address::Ip(address(ECHO).parse()?)).await?;
         assert!(stream.tls_session().is_some());
         move_while_receiving(stream, core).await
@@ -240,7 +243,7 @@ fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
 
 #[cfg(feature = "tls")]
 async fn connect_without_an_app() -> std::io::Result<()> {
-    let listener = ringwise::net::TcpListener::bind_tls("127.0.0.1:0").await?;
+    let listener = TcpListener::bind_tls("127.0.0.1:0").await?;
     let tls = Some(ringwise::Tls { server_name: "echo".into() });
     let by = (ringwise::time::Instant::now() + 60 * SECOND).into();
     let mut client =
@@ -258,7 +261,7 @@ async fn connect_without_an_app() -> std::io::Result<()> {
 
 #[test]
 fn all_cores_share_a_unix_listener() {
-    let app = App::new().accept(unix_address(), async |mut client, core| {
+    let app = App::new().accept(format!("unix:{}", socket_path()), async |mut client, core| {
         client.write_all(&[core.shard().core.0 as u8]).await?;
         echo(client, core).await
     });
@@ -267,7 +270,7 @@ fn all_cores_share_a_unix_listener() {
         let mut streams = Vec::new();
         let mut cores = Vec::new();
         for _ in 0..20 {
-            let mut stream = core.connect(unix_address()).await?;
+            let mut stream = UnixStream::connect(socket_path()).await?;
             cores.extend(stream.next_bytes(1).await?);
             streams.push(stream);
         }
@@ -305,14 +308,17 @@ fn requests_keep_their_order_and_only_64_are_in_flight() {
 fn aborted_stream_is_an_error_for_its_peer() {
     let app = App::new()
         .accept(address(OTHER), async |mut client, _| client.next_bytes(1).await.map(|_| client.abort()));
-    check(app, async |core| {
-        let mut stream = core.connect(address(OTHER)).await?;
+    check(app, async |_| {
+        let mut stream = TcpStream::connect(address(OTHER)).await?;
         stream.write_all(b"!").await?;
         assert_eq!(stream.next_chunk().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
         assert_eq!(stream.shutdown().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
         if real_cores::is_running() {
             let taken = std::net::TcpListener::bind(address(0))?;
-            assert_eq!(core.listen(taken.local_addr()?).await.unwrap_err().kind(), ErrorKind::AddrInUse);
+            assert_eq!(
+                TcpListener::bind(taken.local_addr()?).await.unwrap_err().kind(),
+                ErrorKind::AddrInUse
+            );
         }
         Ok(())
     });
@@ -323,13 +329,13 @@ fn shutdown_waits_for_the_cleanup_of_main_and_for_a_stream_that_it_moves() {
     let finished = Counter::default();
     let counter = finished.clone();
     let app = App::new().main(async move |core| {
-        let listener = core.listen(address(OTHER)).await?;
-        let stream = core.connect(listener.local_address()).await?;
-        core.until_shutdown(pending::<()>()).await;
-        core.sleep(SECOND).await;
+        let listener = TcpListener::bind(address(OTHER)).await?;
+        let stream = TcpStream::connect(listener.local_addr()?).await?;
+        until_shutdown(pending::<()>()).await;
+        sleep(SECOND).await;
         let counter = counter.clone();
-        core.move_stream(stream, CoreId(1), async move |_stream, core| {
-            core.sleep(SECOND).await;
+        core.move_stream(stream, CoreId(1), async move |_stream, _| {
+            sleep(SECOND).await;
             counter.add(1);
             Ok(())
         });
@@ -346,8 +352,8 @@ fn shutdown_waits_for_the_cleanup_of_main_and_for_a_stream_that_it_moves() {
 
 #[test]
 fn http_handler_uses_a_stream() {
-    let app = App::new().listen("localhost:81").accept(address(ECHO), echo).get("/", async |_, core| {
-        let mut stream = core.connect(address(ECHO)).await?;
+    let app = App::new().listen("localhost:81").accept(address(ECHO), echo).get("/", async |_, _| {
+        let mut stream = TcpStream::connect(address(ECHO)).await?;
         stream.write_all(b"hello").await?;
         Ok(Response::text(String::from_utf8(stream.next_bytes(5).await?)?))
     });
@@ -356,10 +362,10 @@ fn http_handler_uses_a_stream() {
 
 #[test]
 fn shutdown_waits_for_a_request_but_not_for_idle_clients_or_local_tasks() {
-    let app = App::new().accept(address(OTHER), async |mut client, core| {
-        core.spawn_local(pending::<()>());
-        while let Some(Ok(Some(line))) = core.until_shutdown(client.next_line(10)).await {
-            core.sleep(3 * SECOND).await;
+    let app = App::new().accept(address(OTHER), async |mut client, _| {
+        spawn(pending::<()>());
+        while let Some(Ok(Some(line))) = until_shutdown(client.next_line(10)).await {
+            sleep(3 * SECOND).await;
             client.write_all(&line).await?;
         }
         Ok(())

@@ -1,8 +1,9 @@
 //! The scheduling of handlers and other tasks, their limits, and shutdown.
 
 use super::{Sim, get, simulate};
-use ringwise::app::{App, ClientRequest, Response};
-use ringwise::{CoreId, SimHttp, sim};
+use ringwise::app::{App, ClientRequest, Response, Result};
+use ringwise::task::{delay_shutdown, try_spawn_blocking, until_shutdown};
+use ringwise::{CoreId, SimHttp, sim, sleep, spawn};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -12,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn delayed_list() -> App<Vec<u32>> {
     App::with_state(Vec::new).get("/{seconds}", async |request, core| {
         let seconds = request.parameter("seconds")?;
-        core.sleep(SECOND * seconds).await;
+        sleep(SECOND * seconds).await;
         core.call(CoreId(0), move |list| list.push(seconds)).await;
         Ok(Response::json(&core.call_all(|list| list.clone()).await))
     })
@@ -43,11 +44,11 @@ fn handler_finishes_after_its_client_has_left() {
 #[test]
 fn shutdown_waits_for_handlers_and_spawned_tasks_until_its_timeout() {
     let app = delayed_list().post("/{seconds}", async |request, core| {
-        core.clone().spawn(async move {
-            core.sleep(SECOND * request.parameter("seconds")?).await;
+        spawn(delay_shutdown(async move {
+            sleep(SECOND * request.parameter("seconds")?).await;
             core.fetch(ClientRequest::post("http://hooks.example")).await?;
-            Ok(())
-        });
+            Result::<()>::Ok(())
+        }));
         Ok(Response::empty(202))
     });
     sim::seeds(5).cores(2).run(app.listen("localhost:80"), |sim: &mut Sim<_>| {
@@ -85,13 +86,9 @@ fn task_that_is_always_ready_does_not_starve_requests() {
 
 #[test]
 fn too_many_tasks_get_503_until_some_finish() {
-    let app = App::new().server(|config| config.limits.connections_max = 2).get("/", async |_, core| {
+    let app = App::new().server(|config| config.limits.connections_max = 2).get("/", async |_, _| {
         for _ in 0..8 {
-            let delay = core.sleep(SECOND);
-            core.spawn(async {
-                delay.await;
-                Ok(())
-            });
+            spawn(delay_shutdown(sleep(SECOND)));
         }
         Ok(Response::empty(202))
     });
@@ -105,8 +102,8 @@ fn too_many_tasks_get_503_until_some_finish() {
 
 #[test]
 fn full_pool_gets_503() {
-    let app = App::new().get("/", async |_, core| {
-        let mut started: Vec<_> = (0..2000).map(|_| core.blocking(|| Response::empty(200))).collect();
+    let app = App::new().get("/", async |_, _| {
+        let mut started: Vec<_> = (0..2000).map(|_| try_spawn_blocking(|| Response::empty(200))).collect();
         Ok(started.remove(1999).await?)
     });
     simulate(app, |sim| assert_eq!(get(sim, "/"), "503 the server is busy"));
@@ -117,7 +114,7 @@ fn shutdown_cancels_background_tasks_but_finishes_their_operations() {
     let app = App::new().background(async |core| {
         loop {
             drop(core.fetch(ClientRequest::post("http://hooks.example")));
-            core.sleep(SECOND * 2).await;
+            sleep(SECOND * 2).await;
         }
     });
     sim::seeds(3).run(app.listen("localhost:80"), |sim: &mut Sim| {
@@ -130,8 +127,8 @@ fn shutdown_cancels_background_tasks_but_finishes_their_operations() {
 
 #[test]
 fn local_task_that_is_always_ready_does_not_delay_the_shutdown() {
-    let app = App::new().main(async |core| {
-        core.spawn_local(std::future::poll_fn(|cx| {
+    let app = App::new().main(async |_| {
+        spawn(std::future::poll_fn(|cx| {
             cx.waker().wake_by_ref();
             std::task::Poll::<()>::Pending
         }));
@@ -145,7 +142,7 @@ fn local_task_that_is_always_ready_does_not_delay_the_shutdown() {
 #[test]
 fn states_and_calls_see_the_virtual_clock() {
     let app = App::with_state(ringwise::time::Instant::now).get("/", async |_, core| {
-        core.sleep(SECOND * 20).await;
+        sleep(SECOND * 20).await;
         Ok(Response::json(&core.call_all(|start| start.elapsed().as_secs()).await))
     });
     sim::seeds(3)
@@ -156,14 +153,14 @@ fn states_and_calls_see_the_virtual_clock() {
 #[test]
 fn shutdown_waits_for_a_task_that_notices_it_only_after_a_chain_of_polls() {
     let app = App::with_state(|| false).main(async |core| {
-        core.clone().spawn_local(async move {
-            core.until_shutdown(std::future::pending::<()>()).await;
-            core.clone().spawn_local(async move {
+        spawn(async move {
+            until_shutdown(std::future::pending::<()>()).await;
+            spawn(async move {
                 for _ in 0..100 {
-                    core.spawn_local(async {}).await.unwrap();
+                    spawn(async {}).await.unwrap();
                 }
-                core.until_shutdown(std::future::pending::<()>()).await;
-                core.sleep(SECOND).await;
+                until_shutdown(std::future::pending::<()>()).await;
+                sleep(SECOND).await;
                 core.state(|is_saved| *is_saved = true);
             });
         });

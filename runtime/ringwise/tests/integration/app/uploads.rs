@@ -1,9 +1,9 @@
 //! Streamed request bodies.
 
 use super::{Counter, open, read_until, send, simulate};
-use ringwise::SimHttp;
 use ringwise::app::{App, ClientRequest, Response};
 use ringwise::http::Method;
+use ringwise::{SimHttp, sleep};
 use std::time::Duration;
 
 const CHUNKED: &str = "Transfer-Encoding: chunked\r\n";
@@ -11,8 +11,8 @@ const CHUNKED: &str = "Transfer-Encoding: chunked\r\n";
 /// An app that counts a body's bytes after `?wait=` seconds, and counts its failed uploads in `failures`.
 fn counting(failures: &Counter) -> App {
     let failures = failures.clone();
-    App::new().body_max(10).upload_max(3_000_000).upload(Method::Put, "/", async move |mut request, core| {
-        core.sleep(Duration::from_secs(request.query("wait")?.unwrap_or(0))).await;
+    App::new().body_max(10).upload_max(3_000_000).upload(Method::Put, "/", async move |mut request, _| {
+        sleep(Duration::from_secs(request.query("wait")?.unwrap_or(0))).await;
         let mut size = 0;
         while let Some(part) = request.next_part().await.inspect_err(|_| failures.add(1))? {
             size += part.len();

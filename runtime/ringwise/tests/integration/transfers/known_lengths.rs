@@ -3,7 +3,8 @@
 
 use super::{disturbed, plain_pair, receive_part, size};
 use crate::allocator::POISON;
-use ringwise::app::{ReadHalf, TcpStream};
+use ringwise::net::TcpStream;
+use ringwise::net::tcp::OwnedReadHalf;
 use ringwise::{Rng, Seed, sleep, spawn, timeout};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -32,7 +33,7 @@ async fn send(mut to: TcpStream, messages: Vec<Vec<u8>>, mut rng: Rng) -> io::Re
     to.shutdown().await
 }
 
-async fn read(from: &mut ReadHalf, length: usize, is_borrowed: bool) -> io::Result<Vec<u8>> {
+async fn read(from: &mut OwnedReadHalf, length: usize, is_borrowed: bool) -> io::Result<Vec<u8>> {
     if !is_borrowed {
         return from.next_bytes(length).await;
     }

@@ -4,6 +4,7 @@ use super::{echo, pair, proxy, receive, run, send};
 use ringwise::app::{App, AppService, Core};
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::sim::{Counts, Faults, Simulation, seeds};
+use ringwise::task::random;
 use ringwise::{CoreId, NodeId, Seed, sleep, spawn, timeout};
 use std::io;
 use std::net::SocketAddr;
@@ -18,8 +19,8 @@ const DIRECT_CALLS: &[&str] =
     &["on_bytes readable", "direct bytes received", "direct bytes sent", "transferred connections"];
 
 fn with_echo<S: 'static>(app: App<S>) -> App<S> {
-    app.accept(format!("0.0.0.0:{ECHO_PORT}"), async |stream, core| {
-        echo(stream, usize::MAX, Seed::new(core.random()).stream("echo"));
+    app.accept(format!("0.0.0.0:{ECHO_PORT}"), async |stream, _| {
+        echo(stream, usize::MAX, Seed::new(random()).stream("echo"));
         Ok(())
     })
 }
@@ -32,7 +33,7 @@ fn random_bytes(seed: Seed, length: usize) -> Rc<[u8]> {
 
 #[test]
 fn every_byte_arrives_once_and_in_order() {
-    let app = App::new().main(async |core| Ok(run(core.random(), 500_000, false).await?));
+    let app = App::new().main(async |_| Ok(run(random(), 500_000, false).await?));
     let mut counts = Counts::new();
     for faults in [Faults::none(), Faults::rough()] {
         let runs = seeds(5).cores(2).faults(faults).timeout(Duration::from_secs(600));
@@ -58,8 +59,8 @@ fn requests_of_changing_sizes_and_their_replies_arrive() {
     const LENGTHS: [usize; 8] = [700_000, 700_000, 700_000, 700_000, 2000, 2000, 2000, 2000];
     /// Two such writes use up a task's turn, and fit into a large window.
     const WRITE_BYTES: usize = 230_000;
-    let app = App::new().main(async |core| {
-        let seed = Seed::new(core.random());
+    let app = App::new().main(async |_| {
+        let seed = Seed::new(random());
         let requests = (0..)
             .zip(LENGTHS)
             .map(move |(index, length)| random_bytes(seed.derive("request", index), length));
@@ -93,7 +94,7 @@ fn requests_of_changing_sizes_and_their_replies_arrive() {
 
 /// Sends data through a local proxy to the other node's echo server. It panics if wrong bytes return, or if they end early without an error.
 async fn exchange(listener: &TcpListener, core: &Core<u32>) -> io::Result<()> {
-    let seed = Seed::new(core.random());
+    let seed = Seed::new(random());
     let other = Simulation::<AppService>::ip(NodeId(1 - core.shard().node.0));
     let back = timeout(PATIENCE, TcpStream::connect(SocketAddr::new(other, ECHO_PORT))).await??;
     let [client, front] = pair(listener, listener.local_addr()?, &mut seed.stream("front")).await?;

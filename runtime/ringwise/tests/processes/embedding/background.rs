@@ -4,10 +4,9 @@ use super::End::{Killed, Status};
 use super::inheritance::inherited;
 use super::raise;
 use crate::support::wait_for;
-use ringwise::app::Core;
 use ringwise::background::{Background, Handle, Remote};
 use ringwise::net::TcpStream;
-use ringwise::task::JoinError;
+use ringwise::task::{JoinError, delay_shutdown};
 use ringwise::{Builder, block_on, sleep, spawn, spawn_blocking};
 use signal_hook::consts::SIGTERM;
 use std::collections::HashSet;
@@ -229,11 +228,10 @@ fn background_gives_up_at_the_shutdown_timeout() {
     let (stream, _idle_peer) = connect(&runtime);
     fill(&stream);
     let work = async || {
-        Core::current().spawn(async {
+        spawn(delay_shutdown(async {
             sleep(Duration::from_secs(8)).await;
             println!("the default timeout has applied");
-            Ok(())
-        });
+        }));
     };
     runtime.handle().call(work).unwrap();
     drop(runtime);

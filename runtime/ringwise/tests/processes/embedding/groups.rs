@@ -2,8 +2,8 @@
 
 use super::End::Status;
 use super::{raise, runtime};
-use ringwise::app::{App, Core};
-use ringwise::task::{Group, spawn, spawn_on, yield_now};
+use ringwise::app::App;
+use ringwise::task::{Group, spawn, spawn_on, until_shutdown, yield_now};
 use ringwise::{CoreId, sleep};
 use signal_hook::consts::SIGTERM;
 use std::future::pending;
@@ -76,12 +76,11 @@ fn task_of_a_group_cleans_up_beside_a_busy_foreground() {
         Group::new(20).spawn(async {
             // The group is then in debt for five times as long. A smaller share would turn a stall here into a debt of minutes.
             std::thread::sleep(Duration::from_millis(100));
-            Core::current()
-                .until_shutdown(async {
-                    raise(SIGTERM);
-                    pending::<()>().await;
-                })
-                .await;
+            until_shutdown(async {
+                raise(SIGTERM);
+                pending::<()>().await;
+            })
+            .await;
             println!("cleaned up");
         });
         Ok(())

@@ -2,6 +2,7 @@
 
 use super::End::Status;
 use ringwise::app::{App, Core};
+use ringwise::task::try_spawn_blocking;
 use ringwise::{Runtime, spawn_blocking};
 use std::process::Command;
 use std::thread;
@@ -24,7 +25,7 @@ fn children_of_an_app_keep_their_cpus_and_signals() {
     let main = async move |core: Core| {
         assert!(core.call_all(|()| inherited()).await.iter().all(|found| found == before));
         assert_eq!(thread::spawn(inherited).join().unwrap(), before);
-        assert_eq!(core.blocking(inherited).await?, before);
+        assert_eq!(try_spawn_blocking(inherited).await?, before);
         Ok(())
     };
     Runtime::new(App::new().main(main)).hot_upgrade().serve().unwrap();

@@ -3,7 +3,9 @@
 use super::End::{Killed, Status};
 use super::{block_on, raise, runtime, serve};
 use ringwise::app::App;
+use ringwise::net::TcpStream;
 use ringwise::signal::{ctrl_c, shutdown};
+use ringwise::task::until_shutdown;
 use ringwise::{sleep, spawn};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR2};
 use std::future::pending;
@@ -54,8 +56,8 @@ fn cancelled_main_dies_after_the_graceful_shutdown() {
 
 fn main_does_not_take_the_shutdown_for_the_end_of_its_input() {
     let source = TcpListener::bind("127.0.0.1:0").unwrap();
-    serve(async move |core| {
-        let mut stream = core.connect(source.local_addr()?).await?;
+    serve(async move |_| {
+        let mut stream = TcpStream::connect(source.local_addr()?).await?;
         raise(SIGTERM);
         while let Ok(Some(_)) = stream.next_chunk().await {}
         Ok(())
@@ -63,17 +65,17 @@ fn main_does_not_take_the_shutdown_for_the_end_of_its_input() {
 }
 
 fn main_that_cleans_up_succeeds() {
-    serve(async |core| {
+    serve(async |_| {
         raise(SIGTERM);
-        clean_up_after(core.until_shutdown(pending::<()>())).await;
+        clean_up_after(until_shutdown(pending::<()>())).await;
         Ok(())
     });
 }
 
 fn main_that_fails_during_the_shutdown_keeps_its_status() {
-    serve(async |core| {
+    serve(async |_| {
         raise(SIGTERM);
-        Ok(core.until_shutdown(pending()).await.ok_or("interrupted")?)
+        Ok(until_shutdown(pending()).await.ok_or("interrupted")?)
     });
 }
 

@@ -2,14 +2,14 @@
 
 use super::End::Status;
 use super::{runtime, serve};
-use ringwise::app::{App, HttpError};
-use ringwise::{ConnId, Context, CoreId, Input, Service};
+use ringwise::app::App;
+use ringwise::task::try_spawn_blocking;
+use ringwise::{ConnId, Context, CoreId, Input, Service, spawn};
 use std::future::pending;
 use std::time::Duration;
 use std::{panic, thread};
 
 super::cases! {
-    error_of_a_spawned_task_is_only_logged => Status(0), "a spawned task failed: planted\n";
     app_survives_the_panics_of_tasks_and_threads => Status(0), "task\nclosure\nthread\nafterwards\n";
     panic_of_a_service_is_fatal_despite_a_later_hook_and_a_stuck_core => Status(101), "caught\nservice\n";
     panic_of_a_server_on_another_thread_is_fatal => Status(101), "on_ready\n";
@@ -18,38 +18,15 @@ super::cases! {
     panic_in_on_ready_leaves_try_run_after_the_cores => Status(0), "dropped\ndropped\nreturned\n";
 }
 
-struct PrintErrors;
-
-impl log::Log for PrintErrors {
-    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
-        true
-    }
-
-    fn log(&self, record: &log::Record<'_>) {
-        println!("{}", record.args());
-    }
-
-    fn flush(&self) {}
-}
-
-fn error_of_a_spawned_task_is_only_logged() {
-    log::set_logger(&PrintErrors).unwrap();
-    log::set_max_level(log::LevelFilter::Error);
-    serve(async |core| {
-        core.spawn(async { Err(HttpError::new(500, "planted")) });
-        Ok(())
-    });
-}
-
 fn set_hook() {
     panic::set_hook(Box::new(|panic| println!("{}", panic.payload_as_str().unwrap())));
 }
 
 fn app_survives_the_panics_of_tasks_and_threads() {
     set_hook();
-    serve(async |core| {
-        core.spawn_local(async { panic!("task") }).await.unwrap_err();
-        core.blocking(|| panic!("closure")).await.unwrap_err();
+    serve(async |_| {
+        spawn(async { panic!("task") }).await.unwrap_err();
+        try_spawn_blocking(|| panic!("closure")).await.unwrap_err();
         thread::spawn(|| panic!("thread")).join().unwrap_err();
         Ok(())
     });

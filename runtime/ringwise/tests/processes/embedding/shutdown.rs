@@ -2,9 +2,10 @@
 
 use super::End::Status;
 use super::{block_on, raise, runtime};
-use ringwise::app::{App, Core};
-use ringwise::task::spawn_on;
-use ringwise::{CoreId, sleep};
+use ringwise::app::App;
+use ringwise::net::TcpStream;
+use ringwise::task::{delay_shutdown, spawn_on, until_shutdown};
+use ringwise::{CoreId, sleep, spawn};
 use signal_hook::consts::SIGTERM;
 use std::future::pending;
 use std::net::TcpListener;
@@ -25,20 +26,19 @@ async fn start_request() {
     let (connect, connected) = oneshot::channel();
     let (start, started) = oneshot::channel();
     let reply = spawn_on(CoreId(1), move || async move {
-        let mut link = Core::current().connect(address).await?;
+        let mut link = TcpStream::connect(address).await?;
         connect.send(()).unwrap();
         started.await.unwrap();
         link.write_all(b"ping").await?;
         link.next_bytes(4).await
     });
     connected.await.unwrap();
-    Core::current().spawn(async {
-        Core::current().until_shutdown(pending::<()>()).await;
+    spawn(delay_shutdown(async {
+        until_shutdown(pending::<()>()).await;
         sleep(Duration::from_millis(20)).await;
         start.send(()).unwrap();
-        println!("{}", String::from_utf8(reply.await??)?);
-        Ok(())
-    });
+        println!("{}", String::from_utf8(reply.await.unwrap().unwrap()).unwrap());
+    }));
 }
 
 fn signal_keeps_the_connection_of_an_idle_core() {

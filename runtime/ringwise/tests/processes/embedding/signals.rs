@@ -2,11 +2,12 @@
 
 use super::End::{Killed, Status};
 use super::{block_on, raise, runtime, serve};
-use ringwise::app::{App, Core};
+use ringwise::app::App;
+use ringwise::net::{TcpListener, TcpStream};
 use ringwise::signal::unix::{SignalKind, signal};
-use ringwise::{ConnId, Context, CoreId, Input, Service, sleep};
+use ringwise::{ConnId, Context, CoreId, Input, Service, sleep, spawn, timeout};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use std::io::{ErrorKind, Read as _};
+use std::io::Read as _;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
@@ -131,15 +132,14 @@ fn streams_and_timers_survive_interrupted_system_calls() {
                 thread::sleep(Duration::from_micros(100));
             }
         });
-        let core = Core::current();
-        let mut listener = core.listen("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for round in 0..20 {
             resizes.recv().await;
-            let mut client = core.connect(listener.local_address()).await.unwrap();
-            let mut server = listener.accept().await;
-            let silence = core.timeout(Duration::from_millis(2), server.next_chunk()).await;
-            assert_eq!(silence.unwrap_err().kind(), ErrorKind::TimedOut);
-            core.spawn_local(async move { client.write_all(&vec![round; 500_000]).await });
+            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (mut server, _) = listener.accept().await.unwrap();
+            let silence = timeout(Duration::from_millis(2), server.next_chunk()).await;
+            assert!(silence.is_err());
+            spawn(async move { client.write_all(&vec![round; 500_000]).await });
             assert!(server.next_bytes(500_000).await.unwrap() == vec![round; 500_000]);
         }
     });

@@ -2,11 +2,12 @@
 
 use crate::support::{abandon, trial};
 use libtest_mimic::Trial;
-use machine::errno::ENOSPC;
-use ringwise::app::{App, AppService, Core, File, OpenMode};
+use machine::errno::{EIO, ENOSPC};
+use ringwise::app::{App, AppService};
+use ringwise::fs::{self, File};
 use ringwise::net::UdpSocket;
 use ringwise::sim::{Faults, Setup, Simulation};
-use ringwise::{CoreId, NodeId};
+use ringwise::{CoreId, NodeId, sleep, spawn, timeout};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -32,8 +33,8 @@ pub(super) fn trials() -> [Trial; 7] {
 }
 
 fn torn_writes() {
-    let app = App::new().main(async |core| {
-        let file = core.open_file_with("/data/log", OpenMode::Write).await?;
+    let app = App::new().main(async |_| {
+        let file = File::options().write(true).open("/data/log").await?;
         Ok(file.write_all_at(&[2; 1024], 512).await?)
     });
     let mut outcomes = BTreeSet::new();
@@ -61,9 +62,9 @@ fn torn_writes() {
 
 fn disk_faults() {
     let check = |disk_fails, fault: fn(&mut Sim), expected: io::Error| {
-        let app = App::new().main(async move |core| {
-            let write = async { core.create_file("file").await?.write_all_at(&vec![0; 300_000], 0).await };
-            let error = core.timeout(SECOND, write).await.flatten().unwrap_err();
+        let app = App::new().main(async move |_| {
+            let write = async { File::create("file").await?.write_all_at(&vec![0; 300_000], 0).await };
+            let error = timeout(SECOND, write).await.map_err(io::Error::from).flatten().unwrap_err();
             assert_eq!((error.kind(), error.raw_os_error()), (expected.kind(), expected.raw_os_error()));
             Ok(())
         });
@@ -74,23 +75,23 @@ fn disk_faults() {
     check(0, |sim| sim.fill_disk(NODE), ENOSPC.into());
     check(0, |sim| sim.set_disk_size(1000), ENOSPC.into());
     check(0, |sim| sim.set_disk_hung(NODE, true), ErrorKind::TimedOut.into());
-    check(1000, |_| {}, ErrorKind::Other.into());
+    check(1000, |_| {}, EIO.into());
 }
 
 fn dropped_changes() {
-    let app = App::new().main(async |core| {
+    let app = App::new().main(async |_| {
         for round in 0..400 {
-            let old = core.create_file("file").await?;
+            let old = File::create("file").await?;
             match round % 5 {
-                0 => abandon(&core, old.write_all_at(b"older", 0)).await,
-                1 => abandon(&core, old.set_length(1)).await,
-                2 => abandon(&core, core.create_file("file")).await,
-                3 => abandon(&core, core.remove_file("file")).await,
-                _ => abandon(&core, core.rename_file("file", "other")).await,
+                0 => abandon(old.write_all_at(b"older", 0)).await,
+                1 => abandon(old.set_len(1)).await,
+                2 => abandon(File::create("file")).await,
+                3 => abandon(fs::remove_file("file")).await,
+                _ => abandon(fs::rename("file", "other")).await,
             }
             drop(old);
-            core.create_file("file").await?.write_all_at(b"new", 0).await?;
-            assert_eq!(core.read_file("file").await?, b"new", "round {round}");
+            File::create("file").await?.write_all_at(b"new", 0).await?;
+            assert_eq!(fs::read("file").await?, b"new", "round {round}");
         }
         Ok(())
     });
@@ -99,12 +100,10 @@ fn dropped_changes() {
 
 /// Runs a task on a disk that often fails, and cuts the power. The task returns whether it has stored `new` in `file`. Returns the
 /// contents of that file after the runs in which the task has returned true.
-fn acknowledged_contents(
-    save: impl AsyncFn(&Core<bool>, File) -> bool + Send + Sync + 'static,
-) -> Vec<Vec<u8>> {
+fn acknowledged_contents(save: impl AsyncFn(File) -> bool + Send + Sync + 'static) -> Vec<Vec<u8>> {
     let app = App::with_state(|| false).background_on_each_core(async move |core| {
-        let file = core.open_file_with("file", OpenMode::Write).await?;
-        let is_saved = file.write_all_at(b"new", 0).await.is_ok() && save(&core, file).await;
+        let file = File::options().write(true).open("file").await?;
+        let is_saved = file.write_all_at(b"new", 0).await.is_ok() && save(file).await;
         core.state(|state| *state = is_saved);
         Ok(())
     });
@@ -121,21 +120,21 @@ fn acknowledged_contents(
 }
 
 fn retried_sync() {
-    let contents = acknowledged_contents(async |core, file| {
-        file.sync_data().await.is_err() && core.open_file("file").await.unwrap().sync_data().await.is_ok()
+    let contents = acknowledged_contents(async |file| {
+        file.sync_data().await.is_err() && File::open("file").await.unwrap().sync_data().await.is_ok()
     });
     assert_eq!(contents, [b"new", b"old"]);
 }
 
 fn hidden_sync_failures() {
-    let after_dropped = acknowledged_contents(async |core, file| {
-        abandon(core, file.sync_data()).await;
+    let after_dropped = acknowledged_contents(async |file| {
+        abandon(file.sync_data()).await;
         file.sync_data().await.is_ok()
     });
-    let beside_another = acknowledged_contents(async |core, file| {
+    let beside_another = acknowledged_contents(async |file| {
         let file = Rc::new(file);
         let shared = file.clone();
-        core.spawn_local(async move { shared.sync_data().await });
+        spawn(async move { shared.sync_data().await });
         file.sync_data().await.is_ok()
     });
     assert_eq!([after_dropped, beside_another], [[b"new"]; 2]);
@@ -144,9 +143,10 @@ fn hidden_sync_failures() {
 /// Sends the numbers below 200 to a port that all cores of another node share. Returns those that arrive, and the hash of the trace.
 fn transmit(ip: fn(NodeId) -> IpAddr, prepare: fn(&mut Sim<Vec<u8>>)) -> (Vec<u8>, u64) {
     let app = App::with_state(Vec::new).background_on_each_core(async move |core| {
-        let socket = core.bind_udp_shared(if ip(NODE).is_ipv4() { "0.0.0.0:53" } else { "[::]:53" }).await?;
+        let socket =
+            UdpSocket::bind_shared(if ip(NODE).is_ipv4() { "0.0.0.0:53" } else { "[::]:53" }).await?;
         if (core.shard().node, core.shard().core) == (NODE, CoreId(0)) {
-            core.sleep(SECOND).await;
+            sleep(SECOND).await;
             for number in 0..200 {
                 socket.send_to(&[number], SocketAddr::new(ip(OTHER), 53)).await?;
             }
@@ -180,7 +180,7 @@ fn broadcast() {
     let app = App::new().main(async |core| {
         let socket = UdpSocket::bind("0.0.0.0:53").await?;
         if core.shard().node == NODE {
-            core.sleep(SECOND).await;
+            sleep(SECOND).await;
             socket.set_broadcast(true)?;
             socket.send_to(b"", "255.255.255.255:53").await?;
         }

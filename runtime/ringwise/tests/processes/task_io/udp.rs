@@ -1,55 +1,56 @@
 //! The behaviour of UDP sockets that the simulator shares with Linux. `any` is a loopback address with port 0.
 
 use crate::support::abandon;
-use machine::errno::{EAFNOSUPPORT, EINVAL, ENETUNREACH, Errno};
-use ringwise::app::{Core, Result};
+use machine::errno::{EAFNOSUPPORT, EINVAL, EMSGSIZE, ENETUNREACH, Errno};
+use ringwise::app::Result;
 use ringwise::net::UdpSocket;
+use ringwise::{spawn, timeout};
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{AddrInUse, InvalidInput};
 use std::net::Ipv6Addr;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(super) async fn check_all(core: &Core, any: &str) -> Result<()> {
-    datagrams_keep_their_boundaries(core, any).await?;
-    dropped_socket_frees_its_port(core, any).await?;
-    tasks_share_a_socket(core, any).await?;
-    sockets_share_a_port(core, any).await?;
-    flood_is_dropped_and_starves_nobody(core, any).await
+pub(super) async fn check_all(any: &str) -> Result<()> {
+    datagrams_keep_their_boundaries(any).await?;
+    dropped_socket_frees_its_port(any).await?;
+    tasks_share_a_socket(any).await?;
+    sockets_share_a_port(any).await?;
+    flood_is_dropped_and_starves_nobody(any).await
 }
 
-async fn datagrams_keep_their_boundaries(core: &Core, any: &str) -> Result<()> {
-    let (sender, receiver) = (core.bind_udp(any).await?, core.bind_udp(any).await?);
-    let to = receiver.local_address();
+async fn datagrams_keep_their_boundaries(any: &str) -> Result<()> {
+    let (sender, receiver) = (UdpSocket::bind(any).await?, UdpSocket::bind(any).await?);
+    let to = receiver.local_addr()?;
     let longest = if to.is_ipv4() { 65_507 } else { 65_527 };
     for (length, room) in [(0, 10), (20, 10), (5, 10), (longest, 70_000)] {
         let mut buffer = vec![0; room];
-        abandon(core, receiver.recv_from(&mut buffer)).await;
+        abandon(receiver.recv_from(&mut buffer)).await;
         assert_eq!(sender.send_to(&vec![7; length], to).await?, length);
         let (read, from) = receiver.recv_from(&mut buffer).await?;
-        assert!(buffer[..read] == vec![7; length.min(room)] && from == sender.local_address());
+        assert!(buffer[..read] == vec![7; length.min(room)] && from == sender.local_addr()?);
     }
-    assert_eq!(sender.send_to(&vec![0; longest + 1], to).await.unwrap_err().kind(), InvalidInput);
-    assert_eq!(core.bind_udp("no port").await.unwrap_err().kind(), InvalidInput);
+    assert_eq!(sender.send_to(&vec![0; longest + 1], to).await.unwrap_err().raw_os_error(), Some(EMSGSIZE.0));
+    assert_eq!(UdpSocket::bind("no port").await.unwrap_err().kind(), InvalidInput);
     Ok(())
 }
 
-async fn dropped_socket_frees_its_port(core: &Core, any: &str) -> Result<()> {
-    let mut socket = core.bind_udp(any).await?;
-    let at = socket.local_address();
-    assert_eq!(core.bind_udp_shared(at).await.unwrap_err().kind(), AddrInUse);
+async fn dropped_socket_frees_its_port(any: &str) -> Result<()> {
+    let mut socket = UdpSocket::bind(any).await?;
+    let at = socket.local_addr()?;
+    assert_eq!(UdpSocket::bind_shared(at).await.unwrap_err().kind(), AddrInUse);
     for _ in 0..10 {
-        abandon(core, socket.recv_from(&mut [])).await;
+        abandon(socket.recv_from(&mut [])).await;
         drop(socket);
-        abandon(core, core.bind_udp(at)).await;
-        socket = core.bind_udp(at).await?;
+        abandon(UdpSocket::bind(at)).await;
+        socket = UdpSocket::bind(at).await?;
     }
     Ok(())
 }
 
-pub(super) async fn ipv6_wildcard_excludes_ipv4(core: &Core) -> Result<()> {
-    let ipv4 = core.bind_udp("127.0.0.1:0").await?;
-    let at = ipv4.local_address();
+pub(super) async fn ipv6_wildcard_excludes_ipv4() -> Result<()> {
+    let ipv4 = UdpSocket::bind("127.0.0.1:0").await?;
+    let at = ipv4.local_addr()?;
     let ipv6 = UdpSocket::bind(("::", at.port())).await?;
     ipv4.send_to(b"4", at).await?;
     ipv4.recv_from(&mut []).await?;
@@ -69,13 +70,13 @@ pub(super) async fn ipv6_wildcard_excludes_ipv4(core: &Core) -> Result<()> {
     Ok(())
 }
 
-async fn tasks_share_a_socket(core: &Core, any: &str) -> Result<()> {
-    let socket = Rc::new(core.bind_udp(any).await?);
+async fn tasks_share_a_socket(any: &str) -> Result<()> {
+    let socket = Rc::new(UdpSocket::bind(any).await?);
     let exchange = |byte: u8| {
         let socket = socket.clone();
-        core.spawn_local(async move {
+        spawn(async move {
             let mut buffer = [byte];
-            socket.send_to(&buffer, socket.local_address()).await?;
+            socket.send_to(&buffer, socket.local_addr()?).await?;
             socket.recv_from(&mut buffer).await.map(|_| buffer[0])
         })
     };
@@ -86,12 +87,12 @@ async fn tasks_share_a_socket(core: &Core, any: &str) -> Result<()> {
     Ok(())
 }
 
-async fn sockets_share_a_port(core: &Core, any: &str) -> Result<()> {
-    let first = core.bind_udp_shared(any).await?;
-    let at = first.local_address();
-    assert_eq!(core.bind_udp(at).await.unwrap_err().kind(), AddrInUse);
-    let servers = [(0, first), (1, core.bind_udp_shared(at).await?)].map(|(number, socket)| {
-        core.spawn_local(async move {
+async fn sockets_share_a_port(any: &str) -> Result<()> {
+    let first = UdpSocket::bind_shared(any).await?;
+    let at = first.local_addr()?;
+    assert_eq!(UdpSocket::bind(at).await.unwrap_err().kind(), AddrInUse);
+    let servers = [(0, first), (1, UdpSocket::bind_shared(at).await?)].map(|(number, socket)| {
+        spawn(async move {
             while let Ok((_, peer)) = socket.recv_from(&mut []).await {
                 socket.send_to(&[number], peer).await.unwrap();
             }
@@ -99,7 +100,7 @@ async fn sockets_share_a_port(core: &Core, any: &str) -> Result<()> {
     });
     let mut answered = BTreeSet::new();
     while answered.len() < servers.len() {
-        let client = core.bind_udp(any).await?;
+        let client = UdpSocket::bind(any).await?;
         let mut number = [0];
         client.send_to(b"", at).await?;
         client.recv_from(&mut number).await?;
@@ -109,24 +110,24 @@ async fn sockets_share_a_port(core: &Core, any: &str) -> Result<()> {
     Ok(())
 }
 
-async fn flood_is_dropped_and_starves_nobody(core: &Core, any: &str) -> Result<()> {
+async fn flood_is_dropped_and_starves_nobody(any: &str) -> Result<()> {
     const COUNT: usize = 1000;
-    let flooded = core.bind_udp(any).await?;
-    let to = flooded.local_address();
-    let (sender, quiet) = (core.bind_udp(any).await?, core.bind_udp(any).await?);
-    let flood = core.spawn_local(async move {
+    let flooded = UdpSocket::bind(any).await?;
+    let to = flooded.local_addr()?;
+    let (sender, quiet) = (UdpSocket::bind(any).await?, UdpSocket::bind(any).await?);
+    let flood = spawn(async move {
         let bytes = vec![0; 30_000];
         for _ in 0..COUNT {
             sender.send_to(&bytes, to).await.unwrap();
         }
     });
-    quiet.send_to(b"", quiet.local_address()).await?;
+    quiet.send_to(b"", quiet.local_addr()?).await?;
     quiet.recv_from(&mut []).await?;
     let mut flood = std::pin::pin!(flood);
-    assert!(core.timeout(Duration::ZERO, &mut flood).await.is_err(), "the quiet socket waited for the flood");
+    assert!(timeout(Duration::ZERO, &mut flood).await.is_err(), "the quiet socket waited for the flood");
     flood.await?;
     let mut kept = 0;
-    while core.timeout(Duration::from_millis(20), flooded.recv_from(&mut [])).await.is_ok() {
+    while timeout(Duration::from_millis(20), flooded.recv_from(&mut [])).await.is_ok() {
         kept += 1;
     }
     assert!(kept < COUNT);

@@ -3,13 +3,13 @@
 use super::{app, on_both, random_node, restart_all, send};
 use ringwise::app::{AppService, ClientRequest, Core, ReplicatedService, Request, Response, Result};
 use ringwise::sim::{self, Faults, Simulation};
-use ringwise::{NodeId, Service, SimHttp};
+use ringwise::{NodeId, Service, SimHttp, sleep};
 use std::time::Duration;
 
 const SLEEP: Duration = Duration::from_millis(400);
 
 async fn time_after_sleep(_: Request, core: Core) -> Result {
-    core.sleep(SLEEP).await;
+    sleep(SLEEP).await;
     Ok(Response::json(&core.wall_time().millis()))
 }
 

@@ -3,7 +3,7 @@
 use super::{NUMBERS, app, ask, entries, send};
 use ringwise::app::{App, ClientRequest, Core, ReplicatedService};
 use ringwise::sim::{self, Simulation};
-use ringwise::{NodeId, SimHttp};
+use ringwise::{NodeId, SimHttp, sleep};
 use std::time::Duration;
 
 type Sim = Simulation<ReplicatedService>;
@@ -32,7 +32,7 @@ fn with_ticker(app: App) -> App {
         loop {
             let count = |ticks: &mut Option<u64>| Ok(ticks.replace(ticks.unwrap_or(0) + 1));
             NUMBERS.update(&core, &format!("tick{}", core.shard().node.0), count).await?;
-            core.sleep(Duration::from_millis(500)).await;
+            sleep(Duration::from_millis(500)).await;
         }
     })
 }
