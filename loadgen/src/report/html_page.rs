@@ -349,7 +349,7 @@ mod tests {
         for part in [
             "VALID",
             "node 2 killed",
-            "loadgen run '&lt;b&gt;'",
+            "loadgen run &#x27;&lt;b&gt;&#x27;",
             "viewport",
             "205 µs",
             "<svg",

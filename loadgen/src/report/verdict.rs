@@ -367,7 +367,7 @@ mod tests {
         check(|run| run.stats.cut_short = true, "incomplete");
         check(|run| run.stats.measured = None, "nothing was measured");
         check(|run| run.stats.arrived = Arrivals::default(), "no rate was measured");
-        check(|run| run.stats.answered = 0, "nothing was measured");
+        check(|run| (run.stats.answered, run.stats.arrived.replies) = (0, 0), "nothing was measured");
         let backlog = |run: &mut Run| {
             run.stats.answered = 0;
             run.stats.arrived = Arrivals { replies: 100, bytes: 500 };
