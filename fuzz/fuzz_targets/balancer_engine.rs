@@ -3,15 +3,13 @@
 #![no_main]
 
 
-use balancer::ReplicaInstance;
-use balancer::config::Docker;
-use balancer::docker::{ContainerEvent, Engine, StopMode};
+use balancer::{ContainerEvent, Docker, Engine, ReplicaInstance, StopMode};
 use libfuzzer_sys::fuzz_target;
 use machine::{ConnId, Input, Instant, Signal};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-type TestContext = sim::recording_context::RecordingContext<balancer::message::Message>;
+type TestContext = sim::recording_context::RecordingContext<balancer::Message>;
 
 /// Valid response bodies, which reach more code than random bytes would.
 const ANSWERS: [&str; 8] = [

@@ -3,13 +3,11 @@
 #![no_main]
 
 
-use balancer::ReplicaInstance;
-use balancer::config::HealthCheck;
-use balancer::health::Probes;
+use balancer::{HealthCheck, Probes, ReplicaInstance};
 use libfuzzer_sys::fuzz_target;
 use machine::{Address, Input, Instant};
 
-type TestContext = sim::recording_context::RecordingContext<balancer::message::Message>;
+type TestContext = sim::recording_context::RecordingContext<balancer::Message>;
 
 fuzz_target!(|data: &[u8]| {
     let Some((size, bytes)) = data.split_first() else { return };

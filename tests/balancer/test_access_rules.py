@@ -119,6 +119,18 @@ def test_passwords_of_each_scheme_are_checked_against_the_current_file():
         until(lambda: site.get("/", login("dora", "secret")).status == 401, "the removed user to be refused")
 
 
+def test_password_files_are_decoded_without_guessing():
+    text = f"# für alle\njörg:{BCRYPT}\n"
+    with serving('[app.shop]\nREPLICA\nbasic-auth-file = "users"') as site:
+        for encoding, line in [("latin-1", 2), ("utf-16-be", 1)]:
+            (site.folder / "users").write_text(text, encoding)
+            assert f"(line {line}): the text is not UTF-8; save it as UTF-8" in site.run("check", status=2)
+        (site.folder / "users").write_text(text, "utf-16")
+        assert site.get("/", login("jörg", "secret")).status == 200
+        (site.folder / "users").write_text(text.replace("jörg", "anna"), "latin-1")
+        assert site.get("/", login("anna", "secret")).status == 200
+
+
 def test_sha_crypt_hashes_of_openssl_are_checked_within_their_bounds():
     inputs = [("salt", "secret"), ("rounds=1000$a_b", "für:dich" * 20), ("rounds=1001$" + "s" * 20, "x")]
     users = [(word, openssl("passwd", kind, "-salt", salt, word)) for kind in ["-5", "-6"] for salt, word in inputs]

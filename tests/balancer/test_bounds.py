@@ -242,7 +242,7 @@ def test_only_this_machine_or_a_token_may_change_something(tmp_path):
         assert balancer.ask("POST", "/add", '{"n":1}', headers, port=there)[0] == 403
 
 
-def test_classic_off_gives_the_paths_to_replicas():
+def test_control_paths_go_to_replicas_if_control_on_the_traffic_port_is_off():
     with Balancer("--control-on-traffic-port", "off", "--replicas", "1") as balancer:
         balancer.settled(1)
         status, body = balancer.json("GET", "/rep")

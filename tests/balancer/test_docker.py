@@ -192,7 +192,7 @@ def test_containers_killed_under_load_cost_no_request(engine, full):
 
 
 def test_a_container_that_hangs_is_replaced(engine):
-    with beside(engine, "--replicas", "2", "--heartbeat-interval", "200ms", "--stop-timeout", "1s", health=()) as balancer:
+    with beside(engine, "--replicas", "2", "--health-interval", "200ms", "--stop-timeout", "1s", health=()) as balancer:
         balancer.settled(2)
         before, container = process_of(engine, "Server-1"), engine.ask("GET", "/containers/Server-1/json")[1]["Id"]
         for pid in descendants(before):  # The first process only reaps orphans.

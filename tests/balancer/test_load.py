@@ -134,7 +134,7 @@ def test_replicas_killed_under_load_cost_no_request(full):
 
 
 def test_a_hung_replica_is_found_by_its_heartbeats():
-    hasty = ["--heartbeat-interval", "200ms", "--drain-timeout", "2s", "--stop-timeout", "1s"]
+    hasty = ["--health-interval", "200ms", "--drain-timeout", "2s", "--stop-timeout", "1s"]
     with Balancer("--replicas", "2", *hasty, health=()) as balancer:
         balancer.settled(2)
         load = Load(balancer.http, 20)

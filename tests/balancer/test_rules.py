@@ -129,6 +129,8 @@ def test_a_reload_switches_maintenance_and_reads_pages_in_utf_8_and_utf_16():
             shows(f"<p>Fermé 503 {encoding}.")
         (balancer.folder / "old.html").write_text("<p>Fermé", "latin-1")
         assert reload(balancer, closed + 'maintenance-page = "old.html"') == 400
+        (balancer.folder / "old.html").write_text("<!-- Fermé --><p>Closed", "latin-1")
+        assert reload(balancer, closed + 'maintenance-page = "old.html"') == 200
         assert reload(balancer, replica + 'error-page = "missing.html"') == 400
         refused = get(balancer)
         assert (refused.status_code, refused.headers["Retry-After"], refused.json()["status"]) == (503, "60", "failure")

@@ -8,8 +8,7 @@ mod fields;
 mod line;
 mod sample;
 
-#[doc(hidden)]
-pub use fields::{LogField, LogSelection};
+pub use fields::LogField;
 use line::{DateText, RequestText};
 use machine::{Instant, Now, Rng};
 pub use sample::Sample;
@@ -35,12 +34,6 @@ pub enum AccessLogFormat {
 #[derive(Clone)]
 pub struct LogSink(pub Arc<dyn Fn(&[u8]) + Send + Sync>);
 
-impl PartialEq for LogSink {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-}
-
 impl fmt::Debug for LogSink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("LogSink")
@@ -48,12 +41,16 @@ impl fmt::Debug for LogSink {
 }
 
 /// The configuration of the access log.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct AccessLogConfig {
     /// The format of each line.
     pub format: AccessLogFormat,
     /// The fraction of requests that are logged.
     pub sample: Sample,
+    /// The fields of each line, in order, if they are not the usual ones.
+    pub fields: Option<Arc<[LogField]>>,
+    /// If set, only requests with a status in one of these inclusive ranges are logged, and those that got no response.
+    pub statuses: Option<Vec<(u16, u16)>>,
     /// The destination of the lines.
     pub sink: LogSink,
 }
@@ -87,7 +84,6 @@ pub(crate) struct Entry {
 #[derive(Debug)]
 pub(crate) struct AccessLog {
     config: Option<AccessLogConfig>,
-    selection: LogSelection,
     rng: Rng,
     lines: Vec<u8>,
     date: DateText,
@@ -95,27 +91,12 @@ pub(crate) struct AccessLog {
 
 impl AccessLog {
     pub(crate) fn new(config: Option<&AccessLogConfig>, rng: Rng) -> Self {
-        Self {
-            config: config.cloned(),
-            selection: LogSelection::default(),
-            rng,
-            lines: Vec::new(),
-            date: DateText::default(),
-        }
+        Self { config: config.cloned(), rng, lines: Vec::new(), date: DateText::default() }
     }
 
     pub(crate) fn reload(&mut self, config: Option<&AccessLogConfig>) {
         self.flush();
         self.config = config.cloned();
-    }
-
-    pub(crate) fn with_selection(mut self, selection: &LogSelection) -> Self {
-        self.select(selection);
-        self
-    }
-
-    pub(crate) fn select(&mut self, selection: &LogSelection) {
-        self.selection = selection.clone();
     }
 
     /// Starts an entry for a request. Returns `None` if the request is not logged.
@@ -126,7 +107,7 @@ impl AccessLog {
         received_at: Instant,
     ) -> Option<Box<Entry>> {
         let request = self.should_log().then(|| RequestText::new(Some(head), client))?;
-        Some(Entry::new(request.with_headers(head, self.selection.fields.as_deref()), received_at))
+        Some(Entry::new(request.with_headers(head, self.config.as_ref()?.fields.as_deref()), received_at))
     }
 
     /// Starts an entry for a request that could not be parsed (status 400, 408, 431 and so on).
@@ -145,9 +126,9 @@ impl AccessLog {
         let has_status =
             |(first, last): &(u16, u16)| entry.status == 0 || (*first..=*last).contains(&entry.status);
         if let Some(config) = &self.config
-            && self.selection.statuses.as_ref().is_none_or(|ranges| ranges.iter().any(has_status))
+            && config.statuses.as_ref().is_none_or(|ranges| ranges.iter().any(has_status))
         {
-            match &self.selection.fields {
+            match &config.fields {
                 Some(fields) => line::write_fields(&entry, fields, config.format, now, &mut self.lines),
                 None => line::write(&entry, config.format, now, &mut self.date, &mut self.lines),
             }
@@ -217,7 +198,8 @@ mod tests {
         let taken = Arc::new(Mutex::new(Vec::new()));
         let sink = taken.clone();
         let sink = LogSink(Arc::new(move |lines: &[u8]| sink.lock().unwrap().extend_from_slice(lines)));
-        let config = AccessLogConfig { format, sample: Sample::default(), sink };
+        let config =
+            AccessLogConfig { format, sample: Sample::default(), fields: None, statuses: None, sink };
         (AccessLog::new(Some(&config), Seed::new(1).stream("access log")), taken)
     }
 

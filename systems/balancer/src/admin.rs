@@ -175,7 +175,7 @@ impl AdminPort {
                 // The attribute `data-applications` makes the page request `/apps`, for which a remote visitor needs a token.
                 // If there are no applications, the attribute is omitted, so that the visitor is not asked for a token
                 // needlessly.
-                let body = if controller.settings.applications.is_some() {
+                let body = if controller.config.applications.is_some() {
                     "<body data-applications>"
                 } else {
                     "<body>"
@@ -205,7 +205,7 @@ impl AdminPort {
             }
             Route::Explain(key) => {
                 let (id, pool) = controller.active_pool(app)?;
-                let text = explain::explain(&pool.settings, view_of(proxy, id)?, &key, &mut self.rng);
+                let text = explain::explain(&pool.config, view_of(proxy, id)?, &key, &mut self.rng);
                 proxy.respond(conn, 200, JSON, text.as_bytes(), cx);
             }
             Route::Kill(name) => {
@@ -216,7 +216,7 @@ impl AdminPort {
                 proxy.respond(conn, 200, JSON, reports::line(&json!({ "killed": name })).as_bytes(), cx);
             }
             Route::Certificates => {
-                let report = proxy.https.report(cx.wall_time());
+                let report = proxy.config.https.report(cx.wall_time());
                 proxy.respond(conn, 200, JSON, report.as_bytes(), cx);
             }
             Route::Reload => controller.request_reload(requester, None, cx)?,
@@ -291,12 +291,12 @@ fn health_problem(
         return Ok(Some("the balancer is shutting down".to_owned()));
     }
     let lacks_replicas = match app {
-        _ if controller.settings.applications.is_none() => {
-            controller.settings.lacks_replicas(&routing::Route::default())
+        _ if controller.config.applications.is_none() => {
+            controller.config.lacks_replicas(&routing::Route::default())
         }
         Some(name) => controller.app(name)?.configured.lacks_replicas(),
         None => {
-            let has_files = |app: &App| app.configured.settings.handling.files.is_some();
+            let has_files = |app: &App| app.configured.config.handling.files.is_some();
             controller.apps.values().all(|app| app.configured.lacks_replicas())
                 || controller.apps.values().any(|app| app.configured.lacks_replicas() && has_files(app))
         }
@@ -304,7 +304,7 @@ fn health_problem(
     if lacks_replicas {
         return Ok(None);
     }
-    if app.is_some() || controller.settings.applications.is_none() {
+    if app.is_some() || controller.config.applications.is_none() {
         let (_, pool) = controller.active_pool(app)?;
         return Ok(pool.registry.why_none_is_healthy_with(|why| caller.visible_part(why)));
     }

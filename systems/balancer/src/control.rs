@@ -4,20 +4,21 @@
 
 mod add_remove;
 pub(crate) mod after_upgrade;
-pub mod replica_names;
+pub(crate) mod replica_names;
 mod static_addresses;
 
-pub(crate) use add_remove::check_room;
+pub(crate) use add_remove::{BODY_MAX, check_room};
 pub use add_remove::{
-    BODY_MAX, ControlError, REPLICAS_MAX, ReplicaSelection, add, is_json_type, parse, remove,
+    ControlError, REPLICAS_MAX, ReplicaSelection, is_json_type, names_to_add, names_to_remove,
+    parse_selection,
 };
-pub use static_addresses::{add_addresses, parse_replica_address};
+pub(crate) use static_addresses::add_addresses;
 
 use crate::message::{Context, ControlAction, Message};
 use machine::{ConnId, CoreId};
 
 /// The content type of responses, which have one line of JSON each.
-pub const JSON: &str = "application/json";
+pub(crate) const JSON: &str = "application/json";
 
 /// Returns the body of a successful response: `{"message":{"N":3,"replicas":[…]},"status":"successful"}` and a newline.
 #[must_use]
@@ -35,7 +36,7 @@ pub fn error_body(message: &str) -> String {
 
 /// Identifies the client that is waiting for a control response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Requester {
+pub(crate) struct Requester {
     /// The core that owns the client's connection.
     pub core: CoreId,
     /// The client's connection.
@@ -51,7 +52,7 @@ impl Requester {
 
 /// A request of the control interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ControlRequest {
+pub(crate) struct ControlRequest {
     /// The client that gets the response.
     pub requester: Requester,
     /// The requested operation.

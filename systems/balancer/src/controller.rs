@@ -27,17 +27,18 @@ pub(crate) use inspections::Waiter;
 pub(crate) use operation::Order;
 pub(crate) use pool::Pool;
 
-use crate::config::{Role, Settings};
+use crate::config::{Config, Role};
 use crate::control::after_upgrade::Forwarding;
 use crate::control::{ControlRequest, Requester, error_body};
 use crate::docker::{ContainerEvent, Engine, StopMode};
-use crate::message::{ArchivedMessage, Context, SurveyResult};
+use crate::message::{ArchivedMessage, Context, SurveyResult, owned};
 use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
 use crate::replicas::{Replica, ReplicaRegistry};
 use crate::shortage::with_priority;
 use confirmations::Confirmations;
 use host_calls::HostCalls;
+use hot_upgrade::UnsupportedState;
 use inspections::Inspections;
 use limit_counters::LimitCounters;
 use machine::{
@@ -76,7 +77,7 @@ struct Process {
 /// performs the resulting I/O.
 #[derive(Debug)]
 pub(crate) struct Controller {
-    pub(crate) settings: Settings,
+    pub(crate) config: Config,
     pub(crate) apps: BTreeMap<Box<str>, App>,
     pub(crate) pools: BTreeMap<PoolId, Box<Pool>>,
     pub(crate) problems: ProblemList,
@@ -120,12 +121,12 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         Self {
-            settings: settings.clone(),
+            config: config.clone(),
             apps: BTreeMap::new(),
             pools: BTreeMap::new(),
-            problems: ProblemList::new(&settings.config),
+            problems: ProblemList::new(config),
             inspections: Inspections::default(),
             limit_counters: LimitCounters::default(),
             has_old_supervisor: false,
@@ -145,7 +146,7 @@ impl Controller {
             host_calls: HostCalls::default(),
             confirmations: Confirmations::default(),
             reloads: reloads::ReloadQueue::default(),
-            forwarding: Forwarding::new(settings.admin_requires_tls),
+            forwarding: Forwarding::new(config.admin.requires_tls),
             imported: Vec::new(),
             phase: Phase::Running,
             wind_down: None,
@@ -156,14 +157,16 @@ impl Controller {
 
     /// Starts the first replicas, or takes over the previous process's replicas.
     pub(crate) fn begin(&mut self, cx: &mut impl Context) {
-        self.take_over(cx);
+        if let Err(UnsupportedState) = self.take_over(cx) {
+            return cx.fail(UnsupportedState::MESSAGE);
+        }
         self.update_applications(true, cx);
         self.inspect_if_due(cx);
     }
 
     pub(crate) fn on_termination_signal(&mut self, now: Instant) {
-        let drain = self.settings.shutdown_drain.unwrap_or_default();
-        self.wind_down.get_or_insert_with(|| WindDown::new(None, drain, self.settings.config.inform, now));
+        let drain = self.config.timeouts.drain;
+        self.wind_down.get_or_insert_with(|| WindDown::new(None, drain, self.config.logs.inform, now));
     }
 
     /// Stops the workers after a termination signal, and closes the ports once the wind-down is over. An exported state belongs to the
@@ -176,7 +179,7 @@ impl Controller {
             self.abort_upgrade(cx);
             self.phase = Phase::ShuttingDown;
             self.changed.extend(self.pools.keys());
-            let workers = self.pools.iter().filter(|(_, pool)| matches!(pool.settings.role, Role::Worker(_)));
+            let workers = self.pools.iter().filter(|(_, pool)| matches!(pool.config.role, Role::Worker(_)));
             let workers: Vec<PoolId> = workers.map(|(id, _)| *id).collect();
             workers.into_iter().for_each(|id| self.retire(id, cx.now()));
         }
@@ -319,7 +322,7 @@ impl Controller {
                 }
                 let request = ControlRequest {
                     requester,
-                    action: action.into(),
+                    action: owned(action),
                     is_json: *is_json,
                     body: body.to_vec(),
                 };
@@ -344,6 +347,7 @@ impl Controller {
                 }
             }
             ArchivedMessage::ReplicaChanged { .. }
+            | ArchivedMessage::ReplicaLeaving { .. }
             | ArchivedMessage::PoolChanged { .. }
             | ArchivedMessage::Directories { .. }
             | ArchivedMessage::ConfirmChanges { .. }

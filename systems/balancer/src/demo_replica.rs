@@ -10,7 +10,7 @@ use wire::http::{Body, Framing, HeadWriter, Limits, Method, RequestReader, Versi
 
 /// The configuration of a demo replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Config {
+pub struct DemoConfig {
     /// The listen address.
     pub listen: Address,
     /// The id that appears in the greeting.
@@ -36,7 +36,7 @@ struct Response {
 /// A demo replica.
 #[derive(Debug)]
 pub struct DemoReplica {
-    config: Config,
+    config: DemoConfig,
     clients: BTreeMap<ConnId, Client>,
     scratch: Vec<u8>,
     requests: u64,
@@ -121,10 +121,10 @@ impl DemoReplica {
 }
 
 impl Service for DemoReplica {
-    type Config = Config;
+    type Config = DemoConfig;
     type Message = ();
 
-    fn start(config: &Config, cx: &mut impl Context<Message = ()>) -> Self {
+    fn start(config: &DemoConfig, cx: &mut impl Context<Message = ()>) -> Self {
         cx.listen(config.listen.clone());
         Self { config: config.clone(), clients: BTreeMap::new(), scratch: Vec::new(), requests: 0 }
     }

@@ -171,7 +171,7 @@ impl Engine {
     }
 
     /// Takes over running containers after a hot upgrade, so that the setup does not remove them as leftovers.
-    pub fn adopt(&mut self, containers: Vec<Box<str>>) {
+    pub(crate) fn adopt(&mut self, containers: Vec<Box<str>>) {
         self.adopted = containers;
     }
 

@@ -1,6 +1,6 @@
 //! Describes what the balancer would do with a request, for `balancer check --url`.
 
-use crate::config::{Handling, Settings};
+use crate::config::{Config, Handling};
 use crate::routes::{Guard, split_script};
 use crate::routing::{RouteError, Router};
 use crate::selection::{Answer, Routes, Selection};
@@ -12,15 +12,15 @@ const BAD_PATH: &str = "status 400, because the path is invalid or ambiguous";
 
 /// Returns the application, the route, the access rules and the outcome of a request, each on its own line.
 #[must_use]
-pub fn explain(settings: &Settings, head: &RequestHead<'_>, is_https: bool) -> Vec<String> {
-    let Some(apps) = &settings.applications else { return explain_in(settings, "", head, is_https) };
+pub fn explain(config: &Config, head: &RequestHead<'_>, is_https: bool) -> Vec<String> {
+    let Some(apps) = &config.applications else { return explain_in(config, "", head, is_https) };
     let mut router = Router::default();
     apps.iter().enumerate().for_each(|(index, app)| router.insert(&app.route, index));
     match router.find(head.host.unwrap_or_default(), head.path()) {
         Ok(index) => {
             let app = &apps[index];
             let stripped = if app.route.strips_path { &*app.route.path } else { "" };
-            let mut lines = explain_in(&app.settings, stripped, head, is_https);
+            let mut lines = explain_in(&app.config, stripped, head, is_https);
             lines.insert(0, format!("application: {}", app.name));
             lines
         }
@@ -31,17 +31,17 @@ pub fn explain(settings: &Settings, head: &RequestHead<'_>, is_https: bool) -> V
     }
 }
 
-fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_https: bool) -> Vec<String> {
-    let routes = Routes::new(settings, stripped);
+fn explain_in(config: &Config, stripped: &str, head: &RequestHead<'_>, is_https: bool) -> Vec<String> {
+    let routes = Routes::new(config, stripped);
     let Ok(mut selection) = routes.select(head) else { return vec![format!("result: {BAD_PATH}")] };
-    let number = (selection.route < settings.handling.routes.len()).then_some(selection.route + 1);
-    let settings = routes.settings(selection.route);
+    let number = (selection.route < config.handling.routes.len()).then_some(selection.route + 1);
+    let config = routes.config(selection.route);
     let inner = routes.inner_path(&selection);
-    let script = settings
+    let script = config
         .handling
         .fastcgi
         .as_ref()
-        .filter(|_| settings.handling.fixed.is_none())
+        .filter(|_| config.handling.fixed.is_none())
         .and_then(|_| split_script(&inner));
     let answer = Answer {
         path: script.map_or(&inner, |(script, _)| script),
@@ -51,7 +51,7 @@ fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_ht
     let is_refused = answer.runs && !routes.may_run(head, &selection, &answer);
     selection.guards.extend(routes.further_guards(head, &selection, &answer));
     let guards = &selection.guards;
-    let by_rule = settings
+    let by_rule = config
         .rules
         .all_redirects()
         .iter()
@@ -71,25 +71,25 @@ fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_ht
             "every client is refused".into()
         }
         Some((status, url)) => format!("a redirect to {url} with status {status}"),
-        None if settings.rules.maintenance.is_some() => "status 503, because maintenance mode is on".into(),
+        None if config.rules.maintenance.is_some() => "status 503, because maintenance mode is on".into(),
         None if is_refused => "no script runs at this path, because a route limits it to static files".into(),
-        None => outcome(&settings.handling, head.method, target, selection.location.as_deref()),
+        None => outcome(&config.handling, head.method, target, selection.location.as_deref()),
     };
     let mut lines =
         vec![number.map_or_else(|| "route: none matches".into(), |number| format!("route: {number}"))];
-    if settings.redirects_to_https && !is_https {
+    if config.traffic.redirects_to_https && !is_https {
         lines.push("first: a redirect to HTTPS, if the host has a certificate".into());
     }
     lines.extend(guards.iter().filter_map(describe));
     lines.extend(guards_of_substitutes(&routes, head, &selection));
-    lines.extend(settings.handling.body_max.map(|bytes| format!("body-max: {bytes} bytes")));
+    lines.extend(config.handling.body_max.map(|bytes| format!("body-max: {bytes} bytes")));
     lines.push(format!("result: {result}"));
     lines
 }
 
 /// Describes the further access rules of the index files and the fallback that may answer.
 fn guards_of_substitutes(routes: &Routes, head: &RequestHead<'_>, selection: &Selection) -> Vec<String> {
-    let handling = &routes.settings(selection.route).handling;
+    let handling = &routes.config(selection.route).handling;
     let Some(files) = handling.files.as_ref().filter(|_| handling.fixed.is_none()) else { return Vec::new() };
     let inner = routes.inner_path(selection);
     let names = files.directory.index.iter().filter(|_| inner.ends_with(b"/"));

@@ -29,7 +29,6 @@ pub trait CertificateSource: Debug + Send + Sync + RefUnwindSafe {
 
 /// The HTTPS settings that all applications share.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Https {
     /// The port to which plain requests are redirected.
     pub port: u16,
@@ -42,7 +41,6 @@ pub struct Https {
 
 /// An entry of `GET /certificates`. Times are in seconds since 1970.
 #[derive(Clone, Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct CertificateStatus {
     /// A host name, a wildcard or an IP address.
     pub host: String,
@@ -61,7 +59,6 @@ pub struct CertificateStatus {
 /// Where a host's certificate comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum CertificateOrigin {
     /// The host cannot get a certificate.
     #[default]

@@ -2,8 +2,7 @@
 //!
 //! The balancer starts replicas as processes or containers, and spreads requests over them by consistent hashing. It checks
 //! their health, and replaces a dead replica with a new one of the same name. Each core proxies its own clients,
-//! using a copy of the replica table. In the `balancer` program, the cores share their request counts and queues. In other programs, each
-//! core has a portion of each replica's limit on requests in flight. Core 0 owns the authoritative
+//! using a copy of the replica table. The cores share their request counts and queues. Core 0 owns the authoritative
 //! table, called the registry, and sends every change to all cores, in order.
 //!
 //! Invariants:
@@ -15,14 +14,14 @@
 //! - a request is retried only if none of its body was sent, or if all that was sent is buffered;
 //! - a non-idempotent request is retried only if the connection attempt failed;
 //! - memory per connection is bounded: reading from one side pauses while the other side cannot accept more;
-//! - with [`Http2`], the buffers of all connections together stay within [`Settings::buffer_memory`];
+//! - the buffers of all connections together stay within `--buffer-memory`;
 //! - a response is either forwarded completely, or the client can detect that it was truncated.
 //!
 //! The steps of a request, such as `Ruling`, `RateLimiter` and `Output`, return decisions, and `Proxy` acts on them.
 //!
 //! | look for | in |
 //! |---|---|
-//! | algorithms, and the replicas as each core knows them | [`balancing`] |
+//! | algorithms, and the replicas as each core knows them | `balancing` |
 //! | the choice of an application by host and path | `routing` |
 //! | routes within an application, access rules | `routes`, `selection`, `proxy::steps` |
 //! | static files, compression, buffered requests, FastCGI | `proxy::downloads`, `compression`, `proxy::uploads`, `proxy::fastcgi` |
@@ -32,57 +31,83 @@
 //! | retries, timeouts, errors, buffered responses | `proxy`, `timer`, `proxy::buffering` |
 //! | the guards of the file that answers a request | `selection::answer` |
 //! | the redirect to HTTPS | `proxy::https` |
-//! | start, replacement, removal and hot upgrade of replicas | [`replicas`] |
-//! | health checks and ejection | [`health`] |
+//! | start, replacement, removal and hot upgrade of replicas | `replicas` |
+//! | health checks and ejection | `health` |
 //! | HTTP/2 to clients and replicas, and its share of the buffer budget | `http2`, `http2::budget` |
-//! | cookie affinity, redirects, header rules, rate limits, error pages | [`rules`] |
-//! | the state of certificates | [`https`] |
+//! | cookie affinity, redirects, header rules, rate limits, error pages | `rules` |
+//! | the state of certificates | `https` |
 //! | the list of problems | `problems` |
-//! | the access log | [`access_log`] |
-//! | containers | [`docker`] |
-//! | `/rep`, `/add`, `/rm` | [`control`] |
+//! | the access log | `access_log` |
+//! | containers | `docker` |
+//! | `/rep`, `/add`, `/rm` | `control` |
 //! | who may change the balancer, and the log of changes | `proxy::access`, `proxy::change_log` |
 //! | the admin port, its page, configuration reload | `admin` |
-//! | metrics | [`metrics`] |
+//! | metrics | `metrics` |
 
 #![forbid(unsafe_code)]
 
-pub mod access_log;
+mod access_log;
 mod admin;
-pub mod balancing;
+mod balancing;
 mod compression;
-pub mod config;
+mod config;
 mod connection_table;
-pub mod control;
+mod control;
 mod controller;
-pub mod demo_replica;
-pub mod docker;
+mod demo_replica;
+mod docker;
 mod explanation;
 mod foreign_syntax;
-pub mod health;
+mod health;
 mod http2;
-pub mod https;
-pub mod message;
-pub mod metrics;
-#[doc(hidden)]
-pub mod problems;
+mod https;
+mod message;
+mod metrics;
+mod problems;
 mod proxy;
-pub mod replica_id;
-pub mod replicas;
-#[doc(hidden)]
-pub mod routes;
+mod replica_id;
+mod replicas;
+mod routes;
 mod routing;
-pub mod rules;
+mod rules;
 mod selection;
-pub mod service;
+mod service;
 mod shortage;
 mod timer;
 
-pub use config::{Config, Settings};
-#[doc(hidden)]
+pub use access_log::{AccessLogConfig, AccessLogFormat, LogField, LogSink, Sample};
+pub use balancing::hash_ring::{HashPair, HashRing, RING_REPLICAS_MAX};
+pub use balancing::{Algorithm, ChoiceReason, FULL_WEIGHT, Key, KeyOwners, Load, choose, mean_bound};
+pub use config::{
+    AdminConfig, Application, BalancingConfig, Config, Docker, Driver, FastCgi, Files, FixedResponse,
+    ForwardedHeaders, Handling, HealthCheck, HealthConfig, History, Host, InnerRoute, Inspector, KeyFrom,
+    LAST_DRAIN, Lifecycle, Output, OutputLine, OutputQuery, ReplicaConfig, ReplicaTrust, Rewrite, Run,
+    Timeouts, TrafficConfig, parse_address,
+};
+pub use control::replica_names::is_hostname;
+pub use control::{
+    ControlError, REPLICAS_MAX, ReplicaSelection, error_body, is_json_type, list_body, names_to_add,
+    names_to_remove, parse_selection,
+};
+pub use demo_replica::{DemoConfig, DemoReplica};
+pub use docker::{ContainerEvent, Engine, StopMode};
 pub use explanation::explain;
-#[doc(hidden)]
 pub use foreign_syntax::foreign_syntax;
+pub use health::{ProbeResult, Probes};
 pub use http2::Http2;
+pub use https::{CertificateOrigin, CertificateSource, CertificateStatus, Https};
+pub use message::{ArchivedMessage, Context, Message};
+pub use metrics::{HEALTHY_REPLICAS_GAUGE, REPLICAS_GAUGE};
+pub use problems::{Kind, Problem, printable};
 pub use replica_id::{ReplicaIndex, ReplicaInstance};
+pub use routes::passwords::validate_password_file;
+pub use routes::{
+    Access, AccessRule, EarlierRoutes, ForwardAuth, HeaderCondition, Matcher, PathCondition, Pattern,
+    Template,
+};
+pub use routing::Route;
+pub use rules::{
+    AffinityCookie, ErrorPage, HeaderRule, Maintenance, RateLimit, Redirect, RedirectList, Rules, SameSite,
+    SharedRules,
+};
 pub use service::Balancer;

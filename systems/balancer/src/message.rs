@@ -6,15 +6,19 @@
 
 #![allow(missing_docs, reason = "rkyv derives archived types, whose fields have no documentation")]
 
-use crate::replica_id::{PoolId, ReplicaIndex};
-use machine::{Address, CoreId, Instant, Parcel, Tls};
-use rkyv::{Archive, Serialize};
+use machine::{Address, CoreId, Instant, Parcel};
+use rkyv::api::high::HighDeserializer;
+use rkyv::rancor::Panic;
+use rkyv::{Archive, Deserialize, Serialize};
+use std::net::SocketAddr;
 
 /// A message between two cores. The fields `index` and `id` together identify a [`ReplicaInstance`](crate::ReplicaInstance).
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// From core 0 to all cores: a change to a replica. `number` counts the changes in the replica's pool (see `PoolChange`), from 0.
     ReplicaChanged { pool: u32, number: u64, index: u16, id: u32, change: ReplicaChange },
+    /// From core 0 to all cores, in order with the changes: a step in the stop of a replica.
+    ReplicaLeaving { pool: u32, index: u16, leaving: Leaving },
     /// From core 0 to all cores, in order with the changes to replicas.
     PoolChanged { pool: u32, change: PoolChange },
     /// To all cores: the working directories of the versions of a pool's application, newest first.
@@ -56,6 +60,12 @@ pub trait Context: machine::Context<Message = Message> {}
 
 impl<C: machine::Context<Message = Message>> Context for C {}
 
+/// Copies a part of a received message.
+pub(crate) fn owned<T>(archived: &impl Deserialize<T, HighDeserializer<Panic>>) -> T {
+    let Ok(value) = rkyv::deserialize(archived);
+    value
+}
+
 /// Sends a handle to shared state to all cores, in order with this core's messages. A single core keeps its own instance.
 pub(crate) fn share<T: Clone + Send + 'static>(handle: &T, cx: &mut impl Context) {
     if cx.shard().cores > 1 {
@@ -70,17 +80,15 @@ pub(crate) fn broadcast<T: Clone + Send + 'static>(value: &T, cx: &mut impl Cont
     }
 }
 
-/// Announces a step in the stop of a replica to all cores. It is a parcel, because [`ReplicaChange`] is released.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Leaving {
-    pub(crate) pool: PoolId,
-    pub(crate) index: ReplicaIndex,
+/// A step in the stop of a replica.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leaving {
     pub(crate) step: LeavingStep,
     /// The timeout that is reported for the requests that this step interrupts.
     pub(crate) timeout: Timeout,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeavingStep {
     /// Follows a [`ReplicaChange::Drain`] if the replica will be stopped, and is not merely unhealthy.
     DrainingSince(Instant),
@@ -89,7 +97,7 @@ pub(crate) enum LeavingStep {
 }
 
 /// The timeout that has interrupted a request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Timeout {
     Drain,
     WebSocketDrain,
@@ -115,7 +123,6 @@ pub(crate) struct SurveyResult {
 
 /// A change to a pool, which holds the replicas of one version of one application.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum PoolChange {
     /// The pool exists, but gets no requests yet.
     Open { app: String, version: u32 },
@@ -136,9 +143,7 @@ pub enum ReplicaChange {
     /// The replica is healthy and may receive requests.
     Join {
         name: String,
-        /// The address in the display format of [`Address`]. If the replica uses TLS, the address is followed by a NUL byte and
-        /// the server name. If the replica uses HTTP/2, the address is prefixed with `h2://`.
-        address: String,
+        endpoint: Endpoint,
         /// Whether the replica receives its full share of the requests immediately. Otherwise its share grows gradually (slow start).
         is_warm: bool,
     },
@@ -152,8 +157,37 @@ pub enum ReplicaChange {
     Leave,
 }
 
+/// Where and how a replica is reached.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    #[rkyv(with = AddressLayout)]
+    pub(crate) address: Address,
+    /// The name that the replica's certificate must contain, if the replica uses TLS.
+    pub(crate) server_name: Option<Box<str>>,
+    pub(crate) is_http2: bool,
+}
+
+/// Tells rkyv how to archive an [`Address`].
+#[derive(Archive, Serialize, Deserialize)]
+#[rkyv(remote = Address)]
+pub(crate) enum AddressLayout {
+    Ip(SocketAddr),
+    Unix(Box<str>),
+    Name(Box<str>, u16),
+}
+
+impl From<AddressLayout> for Address {
+    fn from(address: AddressLayout) -> Self {
+        match address {
+            AddressLayout::Ip(at) => Self::Ip(at),
+            AddressLayout::Unix(path) => Self::Unix(path),
+            AddressLayout::Name(host, port) => Self::Name(host, port),
+        }
+    }
+}
+
 /// An operation of the control interface.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlAction {
     /// `GET /rep`
     List,
@@ -161,43 +195,4 @@ pub enum ControlAction {
     Add,
     /// `DELETE /rm`
     Remove,
-}
-
-impl From<&ArchivedControlAction> for ControlAction {
-    fn from(action: &ArchivedControlAction) -> Self {
-        match action {
-            ArchivedControlAction::List => Self::List,
-            ArchivedControlAction::Add => Self::Add,
-            ArchivedControlAction::Remove => Self::Remove,
-        }
-    }
-}
-
-/// The prefix of the address in a [`ReplicaChange::Join`] if the replica speaks HTTP/2.
-pub(crate) const HTTP2_PREFIX: &str = "h2://";
-
-/// Parses the address of a [`ReplicaChange::Join`]. Returns the address, the TLS settings if any, and whether the replica uses
-/// HTTP/2.
-pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>, bool) {
-    let (text, is_http2) = text.strip_prefix(HTTP2_PREFIX).map_or((text, false), |rest| (rest, true));
-    match text.split_once('\0') {
-        Some((address, name)) => (parse_address(address), Some(Tls { server_name: name.into() }), is_http2),
-        None => (parse_address(text), None, is_http2),
-    }
-}
-
-/// Parses an address in the display format of [`Address`].
-#[must_use]
-pub fn parse_address(text: &str) -> Address {
-    // If a port number follows the prefix, as in `unix:80`, then `unix` is a host name and the text is not a socket path.
-    if let Some(path) = text.strip_prefix("unix:").filter(|path| path.parse::<u16>().is_err()) {
-        return Address::Unix(path.into());
-    }
-    match text.parse() {
-        Ok(ip) => Address::Ip(ip),
-        Err(_) => match text.rsplit_once(':') {
-            Some((host, port)) => Address::Name(host.into(), port.parse().unwrap_or(0)),
-            None => Address::Name(text.into(), 0),
-        },
-    }
 }

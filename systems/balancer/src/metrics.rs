@@ -11,16 +11,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The name of the gauge of serving replicas.
-pub const REPLICAS_HEALTHY: &str = "balancer_replicas_healthy";
+pub const HEALTHY_REPLICAS_GAUGE: &str = "balancer_replicas_healthy";
 /// The name of the gauge of all replicas, including unhealthy ones.
-pub const REPLICAS: &str = "balancer_replicas";
+pub const REPLICAS_GAUGE: &str = "balancer_replicas";
 /// The name of the histogram of request durations.
-pub const REQUEST_TIME: &str = "balancer_request_us";
+pub(crate) const REQUEST_TIME: &str = "balancer_request_us";
 /// The name of the histogram of request durations in the last few seconds.
-pub const RECENT_REQUEST_TIME: &str = "balancer_recent_request_us";
+pub(crate) const RECENT_REQUEST_TIME: &str = "balancer_recent_request_us";
 
 /// The statuses that the balancer sends when it has no response from a replica.
-pub const ERROR_STATUSES: [u16; 3] = [502, 503, 504];
+pub(crate) const ERROR_STATUSES: [u16; 3] = [502, 503, 504];
 
 /// Returns the name of the counter of a replica's responses. `labels` is a result of [`version_labels`].
 pub(crate) fn responses_of(labels: &str, replica: &str) -> String {
@@ -221,8 +221,8 @@ impl RequestMetrics {
             into.gauge(*name, help, *value as i64);
         }
         if let Some((healthy, listed)) = replicas {
-            into.gauge(REPLICAS_HEALTHY, "healthy replicas", healthy as i64);
-            into.gauge(REPLICAS, "all replicas, including unhealthy ones", listed as i64);
+            into.gauge(HEALTHY_REPLICAS_GAUGE, "healthy replicas", healthy as i64);
+            into.gauge(REPLICAS_GAUGE, "all replicas, including unhealthy ones", listed as i64);
         }
         let (recent, all) = self.latencies.recent_and_all();
         into.recent_histogram(

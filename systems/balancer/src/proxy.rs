@@ -59,9 +59,8 @@ mod upstream;
 use crate::access_log::AccessLog;
 use crate::balancing::ReplicaView;
 use crate::compression::LongResponses;
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::connection_table::ConnectionTable;
-use crate::https::Https;
 use crate::message::{ArchivedPoolChange, Context, Leaving, LeavingStep, Survey, Timeout};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
@@ -122,7 +121,6 @@ pub(crate) struct Proxy {
     pub(crate) changes: u64,
     pub(crate) metrics: RequestMetrics,
     pub(crate) access_log: AccessLog,
-    pub(crate) https: Https,
     pub(crate) admin_access: AdminAccess,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
@@ -162,18 +160,15 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) fn new(shard: ShardInfo, settings: &Settings, seed: &Seed) -> Self {
-        let config = &settings.config;
+    pub(crate) fn new(shard: ShardInfo, config: &Config, seed: &Seed) -> Self {
         Self {
             config: config.clone(),
-            apps: Apps::new(settings),
-            pools: Pools::new(settings, shard),
+            apps: Apps::new(config),
+            pools: Pools::new(config),
             changes: 0,
             metrics: RequestMetrics::new(),
-            access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log"))
-                .with_selection(&settings.log_selection),
-            https: settings.https.clone(),
-            admin_access: AdminAccess::new(settings),
+            access_log: AccessLog::new(config.logs.access.as_ref(), seed.stream("access log")),
+            admin_access: AdminAccess::default(),
             clients: ConnectionTable::default(),
             upstreams: ConnectionTable::default(),
             private_upstreams: PrivateUpstreams::default(),
@@ -185,11 +180,11 @@ impl Proxy {
             timers: Timers::default(),
             rate_limiter: RateLimiter::default(),
             jobs: plan::new_jobs(),
-            cached_files: CachedFiles::new(settings, shard),
+            cached_files: CachedFiles::new(config, shard),
             approvals: forward_auth::new_client(),
             password_checks: PasswordChecks::default(),
-            spool_disk: SpoolDisk::new(settings),
-            response_buffers: ResponseBuffers::new(settings, shard),
+            spool_disk: SpoolDisk::new(config),
+            response_buffers: ResponseBuffers::new(config, shard),
             compressing: compressing::StepQueue::default(),
             long_responses: LongResponses::default(),
             date: DateCache::default(),
@@ -203,20 +198,18 @@ impl Proxy {
         }
     }
 
-    pub(crate) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
-        let config = &settings.config;
-        self.https = settings.https.clone();
-        self.admin_access.reload(settings);
+    pub(crate) fn reload(&mut self, config: &Config, shard: ShardInfo) {
         self.config = config.clone();
-        self.apps.reload(settings);
-        self.cached_files.reload(settings, shard);
-        self.access_log.reload(config.access_log.as_ref());
-        self.access_log.select(&settings.log_selection);
-        self.spool_disk.bytes_max = settings.buffer_disk;
-        self.response_buffers.reload(settings, shard);
-        self.clients.values_mut().for_each(|client| client.address.set_trust(&config.trusted_proxies));
+        self.apps.reload(config);
+        self.cached_files.reload(config, shard);
+        self.access_log.reload(config.logs.access.as_ref());
+        self.spool_disk.bytes_max = config.buffers.disk;
+        self.response_buffers.reload(config, shard);
+        self.clients
+            .values_mut()
+            .for_each(|client| client.address.set_trust(&config.traffic.trusted_proxies));
         for (id, pool) in self.pools.iter_mut() {
-            pool.view.reload(&self.apps[pool.app].settings);
+            pool.view.reload(&self.apps[pool.app].config);
             // The in-flight limit may have been raised.
             self.freed.extend(pool.view.replicas().map(|replica| (id, replica.instance.index)));
         }
@@ -249,7 +242,6 @@ impl Proxy {
             ("balancer_waiting", "requests queued until a replica is available", waiting),
             ("balancer_upstreams", "open connections to replicas", self.upstreams.len()),
             ("balancer_in_flight", "requests in flight to replicas", in_flight),
-            ("balancer_changes", "the same as balancer_changes_total, as a gauge", self.changes as usize),
         ];
         into.counter("balancer_changes_total", "updates applied to the replica table", self.changes);
         self.cached_files.write_metrics(replicas.is_some(), into);
@@ -258,7 +250,7 @@ impl Proxy {
         self.pools.iter().for_each(|pool| pool.responses.write(into));
         self.apps.configured().for_each(|app| app.metrics.write(&app.name, into));
         // Only core 0 reports shared counts.
-        if replicas.is_some() || !self.admin_access.is_shared {
+        if replicas.is_some() {
             self.admin_access.write_metrics(into);
         }
     }
@@ -288,12 +280,13 @@ impl Proxy {
     /// begun gets status 503. `limit` is the time that the clients have had.
     pub(crate) fn disconnect_clients(&mut self, limit: Duration, cx: &mut impl Context) {
         self.close_leaving_tunnels(cx);
-        let is_replaced = self.apps.configured().map(|app| &app.settings).any(|settings| {
-            settings.websocket_drain == Some(limit) && limit != settings.config.timeouts.drain
-        });
+        let is_replaced =
+            self.apps.configured().map(|app| &app.config).any(|config| {
+                config.timeouts.websocket_drain == Some(limit) && limit != config.timeouts.drain
+            });
         let timeout = if is_replaced { Timeout::WebSocketDrain } else { Timeout::Drain };
         if cx.is_delivering(cx.now()) {
-            timeout.report("", 1, self.settings().shares_counts, cx);
+            timeout.report("", 1, cx);
         }
         let open = self.clients_where(|conn, client| client.has_open_request(conn, cx));
         self.report_interruptions(&open, timeout, cx);
@@ -322,8 +315,13 @@ impl Proxy {
             || (app.is_none() && cx.is_delivering(survey.begun_by))
     }
 
-    pub(crate) fn on_leaving(&mut self, leaving: Leaving, cx: &mut impl Context) {
-        let Leaving { pool, index, step, timeout } = leaving;
+    pub(crate) fn on_leaving(
+        &mut self,
+        pool: PoolId,
+        index: ReplicaIndex,
+        Leaving { step, timeout }: Leaving,
+        cx: &mut impl Context,
+    ) {
         let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
         match step {
             LeavingStep::DrainingSince(since) => replica.leaving_since = Some(since),
@@ -339,7 +337,7 @@ impl Proxy {
 
     /// Applies `websocket-drain-timeout` to draining replicas, and to the end of a shutdown.
     fn close_leaving_tunnels(&mut self, cx: &mut impl Context) {
-        let shutdown = self.shutdown.filter(|_| self.settings().shares_counts);
+        let shutdown = self.shutdown;
         let is_leaving = |replica: &ReplicaView| replica.leaving_since.is_some();
         if shutdown.is_some() || self.pools.iter().any(|pool| pool.view.replicas().any(is_leaving)) {
             let since = |proxy: &Self, client: &Client| {
@@ -356,8 +354,9 @@ impl Proxy {
         since: impl Fn(&Self, &Client) -> Option<Instant>,
         cx: &mut impl Context,
     ) {
-        let deadline =
-            |client: &Client| Some(since(self, client)? + self.apps[client.app].settings.websocket_drain?);
+        let deadline = |client: &Client| {
+            Some(since(self, client)? + self.apps[client.app].config.timeouts.websocket_drain?)
+        };
         let overdue = self.clients_where(|_, client| {
             client.phase == Phase::Tunnel && deadline(client).is_some_and(|at| at <= cx.now())
         });
@@ -383,7 +382,7 @@ impl Proxy {
             *counts.entry(client.app).or_default() += 1;
         }
         for (app, count) in counts {
-            timeout.report(&self.apps[app].name, count, self.settings().shares_counts, cx);
+            timeout.report(&self.apps[app].name, count, cx);
         }
     }
 
@@ -395,16 +394,11 @@ impl Proxy {
         self.upstreams.get(client.upstream?).map(|upstream| (upstream.pool, upstream.replica.index))
     }
 
-    /// Returns the top-level settings.
-    pub(crate) fn settings(&self) -> &Settings {
-        &self.apps[AppIndex::DEFAULT].settings
-    }
-
     /// Returns the settings of the application or the route to which a client's current request belongs.
-    fn settings_of(&self, conn: ConnId) -> &Settings {
+    fn config_of(&self, conn: ConnId) -> &Config {
         match self.clients.get(conn) {
-            Some(client) => self.apps[client.app].settings_for(client.plan.as_deref()),
-            None => self.settings(),
+            Some(client) => self.apps[client.app].config_for(client.plan.as_deref()),
+            None => &self.config,
         }
     }
 

@@ -22,11 +22,11 @@ mod start;
 mod static_addresses;
 mod watched_names;
 
-pub use replica::Replica;
+pub(crate) use replica::Replica;
 pub(crate) use replica::ReplicaState;
 
 use crate::balancing::{Algorithm, hash_ring};
-use crate::config::{Config, Driver, Role, Settings};
+use crate::config::{Config, Driver, Role};
 use crate::control::{self, ControlError, ControlRequest, Requester, replica_names};
 use crate::docker::StopMode;
 use crate::message::{ControlAction, LeavingStep, ReplicaChange};
@@ -36,7 +36,6 @@ use hot_upgrade::UpgradePhase;
 use machine::{Address, ChildId, Instant, Now, Rng, Seed, Signal, Ticket};
 use rollout::Rollout;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use watched_names::WatchedName;
 
 /// An action for the [`Controller`](crate::controller::Controller) to execute.
@@ -76,19 +75,10 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub struct ReplicaRegistry {
     config: Config,
-    role: Role,
     /// This is false for workers, and for an application that only redirects or serves files.
     serves_requests: bool,
     /// Whether the application has no processes for now, so that its requests wait.
     pub(crate) is_held: bool,
-    /// Whether the version cannot start, so that adding replicas would not help.
-    is_incomplete: bool,
-    health_timeout: Duration,
-    restart_after: Option<Duration>,
-    /// Replaces the drain timeout when a replica is restarted for being unhealthy. If it hangs, its requests are retried only after this time.
-    unhealthy_drain: Option<Duration>,
-    /// How long the process from before a hot upgrade may keep its requests, or zero if that is unknown.
-    upgrade_drain: Duration,
     has_tls: bool,
     pub(crate) has_http2: bool,
     rollout: Rollout,
@@ -122,10 +112,9 @@ pub struct ReplicaRegistry {
 }
 
 impl ReplicaRegistry {
-    pub(crate) fn new(settings: &Settings, cores: u16, seed: &Seed) -> Self {
-        let config = &settings.config;
+    pub(crate) fn new(config: &Config, cores: u16, seed: &Seed) -> Self {
         let mut ports = seed.stream("ports");
-        let next_port = match &config.driver {
+        let next_port = match &config.replicas.driver {
             Driver::Process { ports: (first, last), .. } => {
                 ports.between(u64::from(*first), u64::from(*last)) as u16
             }
@@ -133,25 +122,23 @@ impl ReplicaRegistry {
         };
         Self {
             config: config.clone(),
-            role: settings.role,
-            serves_requests: settings.role == Role::Replicas
-                && !settings.handling.lacks_replicas
-                && (config.replicas > 0 || settings.rules.all_redirects().is_empty()),
-            is_held: settings.is_held,
-            is_incomplete: settings.is_incomplete,
-            health_timeout: settings.health_timeout,
-            restart_after: settings.restart_after,
-            unhealthy_drain: settings.unhealthy_drain,
-            upgrade_drain: settings.upgrade_drain.unwrap_or_default(),
-            has_tls: settings.replica_tls,
-            has_http2: settings.replica_http2,
+            serves_requests: config.role == Role::Replicas
+                && !config.handling.lacks_replicas
+                && (config.replicas.count > 0 || config.rules.all_redirects().is_empty()),
+            is_held: config.is_held,
+            has_tls: config.replicas.has_tls,
+            has_http2: config.replicas.has_http2,
             rollout: Rollout::new(config),
             cores,
             replicas: Vec::new(),
             additions: BTreeMap::new(),
             ids: RunIds::default(),
             restarts: 0,
-            socket_directory: settings.socket_directory.clone().filter(|_| config.driver.has_sockets()),
+            socket_directory: config
+                .replicas
+                .socket_directory
+                .clone()
+                .filter(|_| config.replicas.driver.has_sockets()),
             next_addition: 0,
             next_port,
             names: seed.stream("names"),
@@ -201,11 +188,11 @@ impl ReplicaRegistry {
             self.report_held_back();
             return self.tick(now);
         }
-        if let Driver::Static(addresses) = self.config.driver.clone() {
+        if let Driver::Static(addresses) = self.config.replicas.driver.clone() {
             self.add_new_addresses(&[], &addresses, now);
         } else {
-            for number in 1..=self.config.replicas {
-                let name = match self.role {
+            for number in 1..=self.config.replicas.count {
+                let name = match self.config.role {
                     Role::Replicas => replica_names::initial(number),
                     Role::Worker(index) => format!("worker-{}", index + 1),
                     Role::Release => "release".to_owned(),
@@ -213,7 +200,7 @@ impl ReplicaRegistry {
                 self.insert(&name, None, now);
             }
         }
-        let is_ordered = matches!(self.config.algorithm, Algorithm::Slots512(_));
+        let is_ordered = matches!(self.config.balancing.algorithm, Algorithm::Slots512(_));
         for replica in &mut self.replicas {
             replica.joins_in_order = is_ordered;
             replica.is_initial = true;
@@ -221,25 +208,22 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    pub(crate) fn reload(&mut self, settings: &Settings, now: Instant) {
-        let config = &settings.config;
-        self.health_timeout = settings.health_timeout;
-        self.restart_after = settings.restart_after;
-        self.unhealthy_drain = settings.unhealthy_drain;
-        self.is_held = settings.is_held;
-        self.is_incomplete = settings.is_incomplete;
+    pub(crate) fn reload(&mut self, config: &Config, now: Instant) {
+        self.is_held = config.is_held;
         // If the reload shortened an interval, apply the new interval now, without waiting for the old one to elapse.
         for replica in &mut self.replicas {
             replica.checks.schedule_by(now + config.health.interval);
         }
         for name in &mut self.watched_names {
-            name.look_up_by(now + config.resolve_interval);
+            name.look_up_by(now + config.replicas.resolve_interval);
         }
         let old = core::mem::replace(&mut self.config, config.clone());
         if self.has_exported() {
             // The new process owns the replicas and applies its own configuration to them.
-            self.config.driver = old.driver;
-        } else if let (Driver::Static(before), Driver::Static(after)) = (&old.driver, &config.driver) {
+            self.config.replicas.driver = old.replicas.driver;
+        } else if let (Driver::Static(before), Driver::Static(after)) =
+            (&old.replicas.driver, &config.replicas.driver)
+        {
             self.drop_old_addresses(before, after);
             self.add_new_addresses(before, after, now);
         }
@@ -275,12 +259,10 @@ impl ReplicaRegistry {
                 self.respond_with_list(requester);
                 Ok(())
             }
-            ControlAction::Add => {
-                control::parse(is_json, &body).and_then(|selection| self.add(requester, selection, now))
-            }
-            ControlAction::Remove => {
-                control::parse(is_json, &body).and_then(|selection| self.remove(requester, selection, now.at))
-            }
+            ControlAction::Add => control::parse_selection(is_json, &body)
+                .and_then(|selection| self.add(requester, selection, now)),
+            ControlAction::Remove => control::parse_selection(is_json, &body)
+                .and_then(|selection| self.remove(requester, selection, now.at)),
         };
         if let Err(ControlError(message)) = outcome {
             self.actions.push(Action::Respond(requester, 400, control::error_body(&message)));
@@ -294,8 +276,8 @@ impl ReplicaRegistry {
 
     /// Returns how many more replicas fit in the fixed-size hash ring of `Algorithm::Slots512`, or `None` for other algorithms.
     fn slots_left(&self) -> Option<usize> {
-        let has_slots = matches!(self.config.algorithm, Algorithm::Slots512(_));
-        has_slots.then(|| hash_ring::REPLICAS_MAX.saturating_sub(taken_names(&self.replicas).len()))
+        let has_slots = matches!(self.config.balancing.algorithm, Algorithm::Slots512(_));
+        has_slots.then(|| hash_ring::RING_REPLICAS_MAX.saturating_sub(taken_names(&self.replicas).len()))
     }
 
     fn find(&self, instance: ReplicaInstance) -> Option<usize> {
@@ -378,7 +360,7 @@ impl ReplicaRegistry {
             return usize::MAX;
         }
         let changing = self.replicas.iter().filter(|replica| replica.state.is_changing()).count();
-        self.config.start_batch.saturating_sub(changing)
+        self.config.replicas.start_batch.saturating_sub(changing)
     }
 }
 

@@ -6,7 +6,7 @@ mod access;
 mod earlier;
 mod matcher;
 mod mistakes;
-pub mod passwords;
+pub(crate) mod passwords;
 mod template;
 
 pub(crate) use access::Guard;

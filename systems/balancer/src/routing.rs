@@ -14,7 +14,6 @@ use wire::http::path::has_dots;
 
 /// Selects the requests that an application receives, by host and path prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Route {
     /// Host names in lower case, without a port or a final dot. In `*.example.com`, the star stands for one label. An
     /// empty list matches every host.
@@ -24,7 +23,6 @@ pub struct Route {
     /// Whether the prefix is removed before the request is forwarded.
     pub strips_path: bool,
     /// Whether the application gets requests only from the routes of other applications.
-    #[doc(hidden)]
     pub is_internal: bool,
 }
 
@@ -159,16 +157,10 @@ pub(crate) fn host_name(host: &str) -> &str {
 
 /// Writes the path to `into` as the most lenient application would interpret it. Percent escapes are decoded, backslashes
 /// become slashes, and repeated slashes are merged. Within each segment, everything from a `;` or `#` onwards is dropped.
-pub(crate) fn lenient_form(mut path: &[u8], into: &mut Vec<u8>) {
-    let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
+pub(crate) fn lenient_form(path: &[u8], into: &mut Vec<u8>) {
     let mut is_parameter = false;
     into.clear();
-    while let Some(&first) = path.first() {
-        let (byte, length) = match (first, digit(path.get(1)), digit(path.get(2))) {
-            (b'%', Some(high), Some(low)) => ((high * 16 + low) as u8, 3),
-            _ => (first, 1),
-        };
-        path = &path[length..];
+    for byte in percent_encoding::percent_decode(path) {
         match byte {
             b'/' | b'\\' => {
                 is_parameter = false;

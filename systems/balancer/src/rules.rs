@@ -20,8 +20,7 @@ pub(crate) use headers::{HeadEditor, is_same_name, values_in};
 pub use rate_limit::RateLimit;
 pub(crate) use rate_limit::{Bucket, Buckets};
 pub use redirects::Redirect;
-#[doc(hidden)]
-pub use shared::{Joined, RedirectList, SharedRules};
+pub use shared::{RedirectList, SharedRules};
 pub(crate) use variables::{SavedValues, Values, Variable};
 
 use crate::routing::Route;
@@ -30,9 +29,8 @@ use web::Network;
 
 /// The rules of one application. By default there are none.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Rules {
-    /// The cookie that keeps a client on its replica. It takes precedence over [`Config::key`](crate::Config::key).
+    /// The cookie that keeps a client on its replica. It takes precedence over the request's key.
     pub cookie: Option<AffinityCookie>,
     /// The redirects. The first one that matches a request applies.
     pub redirects: Vec<Redirect>,
@@ -50,7 +48,6 @@ pub struct Rules {
     /// statuses is used.
     pub error_pages: Vec<ErrorPage>,
     /// Redirects and header rules that apply before those above.
-    #[doc(hidden)]
     pub shared: SharedRules,
 }
 
@@ -67,7 +64,6 @@ impl Rules {
 
 /// The settings of the maintenance mode, in which requests get status 503.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Maintenance {
     /// Clients whose requests still reach the replicas.
     pub allowed: Vec<Network>,

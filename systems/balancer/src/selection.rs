@@ -15,7 +15,7 @@ mod mounts;
 
 pub(crate) use answer::Answer;
 
-use crate::config::{Handling, InnerRoute, Rewrite, Settings};
+use crate::config::{Config, Handling, InnerRoute, Rewrite};
 use crate::routes::{Comparison, Guard, Matcher, Template, USER_HEADER, split_script};
 use crate::routing::{host_name, lenient_form};
 use crate::rules::HeaderRule;
@@ -60,8 +60,8 @@ pub(crate) struct Selection {
 }
 
 impl Routes {
-    pub(crate) fn new(settings: &Settings, stripped: &str) -> Self {
-        let mut own = settings.clone();
+    pub(crate) fn new(config: &Config, stripped: &str) -> Self {
+        let mut own = config.clone();
         let mut routes = core::mem::take(&mut own.handling.routes);
         let handling = &own.handling;
         let reads_path = !routes.is_empty()
@@ -72,14 +72,14 @@ impl Routes {
             matcher: Matcher::default(),
             file_paths: None,
             names_fallback: false,
-            settings: own.into(),
+            config: own.into(),
         });
         for route in &mut routes {
-            let mut settings = Settings::clone(&route.settings);
-            settings.handling.files = settings.handling.files.as_deref().cloned().map(Arc::new);
-            route.settings = settings.into();
+            let mut config = Config::clone(&route.config);
+            config.handling.files = config.handling.files.as_deref().cloned().map(Arc::new);
+            route.config = config.into();
         }
-        let handlings = || routes.iter().map(|route| &route.settings.handling);
+        let handlings = || routes.iter().map(|route| &route.config.handling);
         let mut rules = handlings().map(|handling| &handling.access);
         let services = rules.clone().filter_map(|access| access.forward_auth.value());
         let user = rules.any(|access| access.passwords.value().is_some()).then(|| USER_HEADER.into());
@@ -101,12 +101,12 @@ impl Routes {
         self.has_internal_route || (self.has_files && !is_trusted)
     }
 
-    pub(crate) fn settings(&self, route: usize) -> &Arc<Settings> {
-        &self.routes[route].settings
+    pub(crate) fn config(&self, route: usize) -> &Arc<Config> {
+        &self.routes[route].config
     }
 
     fn handling(&self, route: usize) -> &Handling {
-        &self.settings(route).handling
+        &self.config(route).handling
     }
 
     /// Returns the index of the application's own entry.
@@ -146,7 +146,7 @@ impl Routes {
         };
         let handles = |index: &&usize| {
             let route = &self.routes[**index];
-            route.settings.handling.fixed.is_some()
+            route.config.handling.fixed.is_some()
                 || !(passes_to_scripts(route) && expects_files(route) && is_misled(route, path))
         };
         let refuses =
@@ -195,7 +195,7 @@ impl Routes {
         }
         let mut url = [head.path(), "/"].concat();
         let routes = self.matching(head, &[&selection.path[..], b"/"].concat()).exact;
-        let next = self.settings(routes[0]);
+        let next = self.config(routes[0]);
         let host = host_name(head.host.unwrap_or_default());
         // A site that removes final slashes would send the client back.
         let is_redirected = next.handling.fixed.as_ref().is_some_and(|fixed| fixed.location.is_some())
@@ -273,7 +273,7 @@ fn is_misled(route: &InnerRoute, path: &[u8]) -> bool {
 
 /// Whether a route leaves the path as it is, and is not limited to existing files.
 fn passes_to_scripts(route: &InnerRoute) -> bool {
-    let handling = &route.settings.handling;
+    let handling = &route.config.handling;
     handling.rewrite.is_none()
         && handling
             .fastcgi
@@ -285,7 +285,7 @@ fn passes_to_scripts(route: &InnerRoute) -> bool {
 /// Whether a route selects static files, or makes its responses cacheable. Other patterns, such as `/dav/`, may refer to a `PATH_INFO`.
 fn expects_files(route: &InnerRoute) -> bool {
     route.file_paths.is_some()
-        || route.settings.rules.all_response_headers().iter().any(HeaderRule::promotes_caching)
+        || route.config.rules.all_response_headers().iter().any(HeaderRule::promotes_caching)
 }
 
 /// An authentication service sees only the normalized path, and may have rules of its own.
@@ -321,8 +321,8 @@ impl Selection {
     }
 
     fn fill_templates(&mut self, route: &InnerRoute, head: &RequestHead<'_>) -> Result<(), BadPath> {
-        let InnerRoute { matcher, settings, .. } = route;
-        let handling = &settings.handling;
+        let InnerRoute { matcher, config, .. } = route;
+        let handling = &config.handling;
         let fill = |template: &Template| {
             template.fill(&self.path, head.path(), matcher.captures(&self.path).as_ref(), head.query())
         };

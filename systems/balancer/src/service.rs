@@ -6,12 +6,11 @@
 
 use crate::admin::AdminPort;
 use crate::balancing::{CoreView, Rotation, SharedPool, Waiter};
-use crate::config::{Config, LAST_DRAIN, Settings};
+use crate::config::{Config, LAST_DRAIN, Timeouts};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{
-    ArchivedMessage, ArchivedReplicaChange, Context, Leaving, Message, Survey, SurveyResult,
-    parse_join_address, share,
+    ArchivedMessage, ArchivedReplicaChange, Context, Message, Survey, SurveyResult, owned, share,
 };
 use crate::problems::Problem;
 use crate::proxy::{
@@ -27,7 +26,6 @@ use machine::{
     LookupError, Metrics, Opened, Parcel, Peer, RuntimeRequests, Service, Ticket, TimerId,
 };
 use std::collections::BTreeSet;
-use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,9 +44,9 @@ const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
 /// stops waiting for its clients, even if the drain timeout has not expired.
 const STOP_TIME: Duration = Duration::from_secs(1);
 
-/// One core's share of the load balancer. `C` is the type of its configuration: [`Config`] or [`Settings`].
+/// One core's share of the load balancer.
 #[derive(Debug)]
-pub struct Balancer<C = Config> {
+pub struct Balancer {
     proxy: Proxy,
     controller: Option<Controller>,
     admin: AdminPort,
@@ -67,19 +65,17 @@ pub struct Balancer<C = Config> {
     /// This core has sent `ClientsGone` to core 0.
     has_reported: bool,
     is_complete: bool,
-    config_type: PhantomData<fn(C)>,
 }
 
-impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
-    type Config = C;
+impl Service for Balancer {
+    type Config = Config;
     type Message = Message;
 
-    fn start(config: &C, cx: &mut impl Context) -> Self {
-        let settings: Settings = config.clone().into();
+    fn start(config: &Config, cx: &mut impl Context) -> Self {
         let (shard, seed) = (cx.shard(), cx.seed());
         Self {
-            proxy: Proxy::new(shard, &settings, &seed),
-            controller: (shard.core == CONTROL_CORE).then(|| Controller::new(&settings)),
+            proxy: Proxy::new(shard, config, &seed),
+            controller: (shard.core == CONTROL_CORE).then(|| Controller::new(config)),
             admin: AdminPort::new(&seed),
             traffic: None,
             next_tick: None,
@@ -90,18 +86,17 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             drain_ends_at: None,
             has_reported: false,
             is_complete: false,
-            config_type: PhantomData,
         }
     }
 
     fn on_ready(&mut self, cx: &mut impl Context) {
         cx.runtime_requests().descriptor_reserve(ReserveRequest::Keep(Timer::Shortage.id()));
-        self.traffic = Some(cx.listen(self.proxy.config.traffic.clone()));
+        self.traffic = Some(cx.listen(self.proxy.config.traffic.address.clone()));
         cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
-        if self.controller.is_some() && self.proxy.admin_access.is_shared {
+        if self.controller.is_some() {
             share(&self.proxy.admin_access.logins, cx);
         }
-        let admin = self.proxy.config.admin.clone();
+        let admin = self.proxy.config.admin.address.clone();
         if let Some(controller) = self.controller_mut() {
             // An operator must get in while visitors wait for descriptors.
             cx.runtime_requests().listen_for_nodes(admin);
@@ -200,6 +195,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 self.proxy.changes += 1;
                 self.apply_change(pool, ReplicaInstance::new(index.to_native(), id.to_native()), change, cx);
             }
+            ArchivedMessage::ReplicaLeaving { pool, index, leaving } => {
+                self.proxy.on_leaving(PoolId(pool.into()), ReplicaIndex(index.into()), owned(leaving), cx);
+            }
             ArchivedMessage::Directories { pool, serving, previous } => {
                 let app = self.proxy.pools[PoolId(pool.to_native())].app;
                 self.proxy.apps[app].releases.update(serving, previous);
@@ -242,7 +240,6 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn on_parcel(&mut self, _: CoreId, parcel: Parcel, cx: &mut impl Context) {
         let unknown = Err::<(), _>(parcel)
-            .or_else(|parcel| parcel.open::<Leaving>().map(|leaving| self.proxy.on_leaving(leaving, cx)))
             .or_else(|parcel| parcel.open::<Survey>().map(|survey| self.on_survey(survey, cx)))
             .or_else(|parcel| parcel.open::<SurveyResult>().map(|result| self.on_survey_result(&result)))
             .or_else(|parcel| parcel.open::<Problem>().map(|problem| self.on_lost_work(problem, cx.now())))
@@ -337,12 +334,11 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
-    fn on_reload(&mut self, config: &C, cx: &mut impl Context) {
-        let settings: Settings = config.clone().into();
-        self.proxy.reload(&settings, cx.shard());
+    fn on_reload(&mut self, config: &Config, cx: &mut impl Context) {
+        self.proxy.reload(config, cx.shard());
         self.proxy.place_unplaced(cx);
         if let Some(controller) = self.controller_mut() {
-            controller.on_reload(&settings, cx);
+            controller.on_reload(config, cx);
         }
         self.after_event(cx);
     }
@@ -354,9 +350,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
-    fn delays_shutdown(config: &C) -> bool {
-        let settings: Settings = config.clone().into();
-        settings.shutdown_drain.is_some() && settings.shares_counts
+    fn delays_shutdown(_: &Config) -> bool {
+        true
     }
 
     fn on_termination_signal(&mut self, cx: &mut impl Context) {
@@ -370,7 +365,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
-        if let Some(certificates) = &self.proxy.https.source {
+        if let Some(certificates) = &self.proxy.config.https.source {
             certificates.stop();
         }
         self.proxy.shut_down(self.has_exported, cx);
@@ -409,7 +404,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn metrics(&self, into: &mut Metrics) {
         if self.controller.is_some() {
-            self.proxy.https.write_metrics(into);
+            self.proxy.config.https.write_metrics(into);
         }
         self.proxy.write_metrics(self.controller.as_ref().map(Controller::replica_counts), into);
         if let Some(controller) = &self.controller {
@@ -418,7 +413,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 }
 
-impl<C> Balancer<C> {
+impl Balancer {
     /// Returns the controller for handling an event. It also sets `is_controller_changed`, so that `after_event` executes
     /// the controller's actions. Events that only the proxy handles leave that flag unset, and `after_event` then skips the
     /// controller.
@@ -503,12 +498,12 @@ impl<C> Balancer<C> {
     ) {
         let index = instance.index;
         match change {
-            ArchivedReplicaChange::Join { name, address, is_warm } => {
+            ArchivedReplicaChange::Join { name, endpoint, is_warm } => {
                 self.proxy.pools[pool].responses.add_replica(index, name);
                 self.proxy.pools[pool].view.join(
                     instance,
                     name,
-                    parse_join_address(address),
+                    owned(endpoint),
                     *is_warm,
                     cx.shard(),
                     cx.now(),
@@ -544,13 +539,12 @@ impl<C> Balancer<C> {
     /// Returns how long clients may take to finish once the ports are closed. Without a limit, they keep their connections until the
     /// process exits.
     fn drain_timeout(&self) -> Option<Duration> {
-        let settings = self.proxy.settings();
-        let drain = settings.shutdown_drain?;
+        let Timeouts { drain, upgrade_drain, .. } = self.proxy.config.timeouts;
         match (self.has_exported, self.has_termination_signal) {
             (false, false) => Some(drain),
             (false, true) => Some(drain.min(LAST_DRAIN)),
-            (true, false) => settings.upgrade_drain,
-            (true, true) => Some(drain.min(settings.upgrade_drain?)),
+            (true, false) => upgrade_drain,
+            (true, true) => Some(drain.min(upgrade_drain?)),
         }
     }
 

@@ -6,7 +6,7 @@
 //!
 //! The same mechanism, with a separate queue and thread, writes the output of replicas to standard error.
 
-use balancer::access_log::LogSink;
+use balancer::LogSink;
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::collections::VecDeque;
@@ -309,7 +309,7 @@ mod tests {
         let path = folder.path().join("access.log");
         let name = path.display().to_string();
         let first = sink(&name).unwrap();
-        assert!(first == sink(&name).unwrap());
+        assert!(Arc::ptr_eq(&first.0, &sink(&name).unwrap().0));
         (first.0)(b"one\n");
         start();
         (first.0)(b"two\n");

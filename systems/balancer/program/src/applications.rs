@@ -1,13 +1,12 @@
 //! Builds the settings of each application. This includes resolving the directory, the environment variables and the image for
 //! the application's next version. A version is a set of replicas that one deploy has started.
 
+use super::config::replica_env;
 use super::env_file;
 use super::handling_options::Replicas;
 use super::options::{Section, Serve};
-use super::settings::replica_env;
 use super::state::State;
-use balancer::Settings;
-use balancer::config::{Application, Driver, History};
+use balancer::{Application, Config, Driver, History};
 use cli::process::logs::{self, Level};
 use reactor::{Account, ExitError};
 use std::collections::BTreeSet;
@@ -21,28 +20,28 @@ impl Serve {
     ///
     /// One broken application must not keep the balancer from restarting or from deploying the others. So a missing directory, env
     /// file or user is an error only if a reload adds the application.
-    pub(super) fn all_settings(
+    pub(super) fn all_config(
         &self,
         (traffic, admin): (SocketAddr, SocketAddr),
         cores: usize,
         state: &Arc<State>,
         running: &BTreeSet<Box<str>>,
-    ) -> Result<Settings, ExitError> {
-        let mut settings = self.settings(traffic, admin, cores)?;
-        settings.host = Some(state.clone());
+    ) -> Result<Config, ExitError> {
+        let mut config = self.config(traffic, admin, cores)?;
+        config.host = Some(state.clone());
         // The replicas of all applications inherit the environment from the top-level settings.
-        settings.config.replica_env = replica_env();
+        config.replicas.inherited_variables = replica_env();
         let Some(sections) = &self.sections else {
-            self.check_demo_protocol(&settings)?;
-            self.read_replica_files(&mut settings, state)?;
+            self.check_demo_protocol(&config)?;
+            self.read_replica_files(&mut config, state)?;
             // Without sections, no shell starts the replicas.
-            warn_of_lost_variables("--replica-env-file", &settings, true);
-            return Ok(settings);
+            warn_of_lost_variables("--replica-env-file", &config, true);
+            return Ok(config);
         };
         let application = |section: &Section| {
             let Section { place, route, args, .. } = section;
-            let mut own = section
-                .settings(args.settings(traffic, admin, cores).map_err(|error| place.locate(error))?)?;
+            let mut own =
+                section.config(args.config(traffic, admin, cores).map_err(|error| place.locate(error))?)?;
             let is_running = running.contains(&*place.name);
             let (saved, unreadable) = match state.load(&place.name) {
                 Ok(saved) => (saved, None),
@@ -57,63 +56,63 @@ impl Serve {
                 Err(error) => return Err(place.locate(error)),
             };
             let mut app = Application::new(&place.name, route.clone(), own);
-            app.image_id = args.image_id(&app.settings);
+            app.image_id = args.image_id(&app.config);
             app.problem = unreadable.or(problem);
             app.saved = saved;
             Ok(app)
         };
         let applications: Arc<[Application]> = sections.iter().map(application).collect::<Result<_, _>>()?;
-        settings.has_bash = Path::new("/bin/bash").exists();
+        config.replicas.has_bash = Path::new("/bin/bash").exists();
         for app in applications.iter() {
             let file = format!("the replica-env-file of {}", app.name);
-            warn_of_lost_variables(&file, &app.settings, settings.has_bash);
+            warn_of_lost_variables(&file, &app.config, config.replicas.has_bash);
         }
-        settings.applications = Some(applications);
-        settings.config.control_on_traffic_port = false;
-        Ok(settings)
+        config.applications = Some(applications);
+        config.admin.control_on_traffic_port = false;
+        Ok(config)
     }
 
     /// Returns the application of these options without its problem, if that has ended.
     pub(super) fn repair(&self, app: &Application, state: &State) -> Option<Application> {
-        let mut settings = Settings::clone(&app.settings);
-        self.prepare_version(&mut settings, state).ok()?;
-        let mut repaired = Application::new(&app.name, app.route.clone(), settings);
+        let mut config = Config::clone(&app.config);
+        self.prepare_version(&mut config, state).ok()?;
+        let mut repaired = Application::new(&app.name, app.route.clone(), config);
         repaired.saved = state.load(&app.name).ok()?;
-        repaired.image_id = self.image_id(&repaired.settings);
+        repaired.image_id = self.image_id(&repaired.config);
         Some(repaired)
     }
 
-    fn prepare_version(&self, settings: &mut Settings, state: &State) -> Result<(), ExitError> {
-        self.read_replica_files(settings, state)?;
-        find_user(settings)?;
-        pin_directory(settings)
+    fn prepare_version(&self, config: &mut Config, state: &State) -> Result<(), ExitError> {
+        self.read_replica_files(config, state)?;
+        find_user(config)?;
+        pin_directory(config)
     }
 
-    fn image_id(&self, settings: &Settings) -> Option<Box<str>> {
-        let Driver::Docker(docker) = &settings.config.driver else { return None };
+    fn image_id(&self, config: &Config) -> Option<Box<str>> {
+        let Driver::Docker(docker) = &config.replicas.driver else { return None };
         self.replica.engine.sweep().image_id(&docker.image)
     }
 
-    fn read_replica_files(&self, settings: &mut Settings, state: &State) -> Result<(), ExitError> {
-        let driver = &settings.config.driver;
+    fn read_replica_files(&self, config: &mut Config, state: &State) -> Result<(), ExitError> {
+        let driver = &config.replicas.driver;
         // Set the socket directory even if the configured command does not need it, because an earlier version of the application
         // may use Unix sockets.
         let sockets = state.socket_directory();
-        settings.lifecycle.user_sockets = state.user_sockets().and_then(|path| Some(path.to_str()?.into()));
-        settings.socket_directory = if driver.has_sockets() && settings.lifecycle.user.is_none() {
+        config.lifecycle.user_sockets = state.user_sockets().and_then(|path| Some(path.to_str()?.into()));
+        config.replicas.socket_directory = if driver.has_sockets() && config.lifecycle.user.is_none() {
             Some(sockets?)
         } else {
             sockets.ok()
         };
         if let (Some(path), Driver::Process { .. }) = (&self.replica.replica_directory, driver) {
             let absolute = std::path::absolute(path).ok().filter(|path| path.is_dir());
-            settings.replica_directory =
+            config.replicas.directory =
                 Some(absolute.ok_or_else(|| no_directory(path))?.to_string_lossy().into());
         }
         if let (Some(path), Driver::Process { .. } | Driver::Docker(_)) =
             (&self.replica.replica_env_file, driver)
         {
-            settings.replica_variables = env_file::read(path)
+            config.replicas.variables = env_file::read(path)
                 .map_err(|why| ExitError::misuse(format!("--replica-env-file {}: {why}", path.display())))?;
         }
         Ok(())
@@ -121,9 +120,9 @@ impl Serve {
 }
 
 /// Logs each variable of an environment file that the replicas will not get. `keeps_all_names` is false if they start under `/bin/sh`.
-fn warn_of_lost_variables(file: &str, settings: &Settings, keeps_all_names: bool) {
-    let driver @ Driver::Process { .. } = &settings.config.driver else { return };
-    for (name, _) in &settings.replica_variables {
+fn warn_of_lost_variables(file: &str, config: &Config, keeps_all_names: bool) {
+    let driver @ Driver::Process { .. } = &config.replicas.driver else { return };
+    for (name, _) in &config.replicas.variables {
         let why = match &**name {
             "PORT" | "HOST" if !driver.has_sockets() => "is replaced by the address of each replica",
             name if !keeps_all_names && name.contains(['.', '-']) => {
@@ -137,20 +136,20 @@ fn warn_of_lost_variables(file: &str, settings: &Settings, keeps_all_names: bool
 
 impl Section {
     /// Adds what only a section can have to the settings of its options.
-    fn settings(&self, mut own: Settings) -> Result<Settings, ExitError> {
+    fn config(&self, mut own: Config) -> Result<Config, ExitError> {
         let Self { place, route, routes, lifecycle, args } = self;
         own.lifecycle = lifecycle.clone();
-        own.replica_trust.name = place.name.to_string().into();
+        own.replicas.trust.name = place.name.to_string().into();
         let replicas = args.replica_kind(true)?;
         if own.rules.redirect_all_of(route) {
-            own.config.replicas = 0;
+            own.replicas.count = 0;
         } else if replicas == Replicas::None {
             if own.handling.files.is_none() && routes.is_empty() && lifecycle.workers.is_empty() {
                 return Err(place.error_at("", "there are no replicas: set replica-command, docker-image or replica-address, or serve `files`"));
             }
-            own.config.replicas = 0;
-            own.config.driver = Driver::Process { command: Vec::new(), ports: args.replica.replica_ports };
-            own.config.shows_output = true;
+            own.replicas.count = 0;
+            own.replicas.driver = Driver::Process { command: Vec::new(), ports: args.replica.replica_ports };
+            own.replicas.shows_output = true;
             own.handling.lacks_replicas = true;
         } else {
             args.check_demo_protocol(&own).map_err(|error| place.locate(error))?;
@@ -165,8 +164,8 @@ impl Section {
 }
 
 /// Fails if there are applications, and none of them can run.
-pub(super) fn require_one_usable(settings: &Settings) -> Result<(), ExitError> {
-    let all = settings.applications.as_deref().unwrap_or_default();
+pub(super) fn require_one_usable(config: &Config) -> Result<(), ExitError> {
+    let all = config.applications.as_deref().unwrap_or_default();
     let cannot_run = |app: &Application| app.problem.is_some() && !has_deploys(app.saved.as_ref());
     match all.first().and_then(|app| app.problem.as_deref()) {
         Some(problem) if all.iter().all(cannot_run) => Err(ExitError::misuse(problem)),
@@ -174,8 +173,8 @@ pub(super) fn require_one_usable(settings: &Settings) -> Result<(), ExitError> {
     }
 }
 
-fn find_user(settings: &Settings) -> Result<(), ExitError> {
-    let account = settings.lifecycle.user.as_deref().map(Account::find).transpose();
+fn find_user(config: &Config) -> Result<(), ExitError> {
+    let account = config.lifecycle.user.as_deref().map(Account::find).transpose();
     account.map(drop).map_err(|error| ExitError::misuse(format!("--replica-user: {error}")))
 }
 
@@ -185,15 +184,15 @@ fn has_deploys(saved: Option<&History>) -> bool {
 
 /// Resolves the symbolic links in the path of the replicas' directory, so that a version keeps its directory if a link changes
 /// later. If a word of a command begins with the unresolved path, that prefix is replaced by the resolved path too.
-fn pin_directory(settings: &mut Settings) -> Result<(), ExitError> {
+fn pin_directory(config: &mut Config) -> Result<(), ExitError> {
     let (Some(directory), Driver::Process { command, .. }) =
-        (&mut settings.replica_directory, &mut settings.config.driver)
+        (&mut config.replicas.directory, &mut config.replicas.driver)
     else {
         return Ok(());
     };
     let written = Path::new(&**directory);
     let resolved = written.canonicalize().map_err(|_| no_directory(written))?;
-    let lifecycle = &mut settings.lifecycle;
+    let lifecycle = &mut config.lifecycle;
     let commands = lifecycle.workers.iter_mut().chain(&mut lifecycle.release_command).chain([command]);
     for word in commands.flatten().filter(|_| resolved != written) {
         let rest = word.strip_prefix(directory.trim_end_matches('/'));

@@ -6,9 +6,7 @@ use super::directory_warnings::DirectorySearch;
 use super::options::{Action, Cli, Serve};
 use super::state::State;
 use super::{guard_warnings, nginx_warnings};
-use balancer::config::{Driver, Handling};
-use balancer::routes::passwords;
-use balancer::{Config, Settings};
+use balancer::{Config, Driver, Handling, validate_password_file};
 use cli::network::ports::no_port;
 use cli::options;
 use cli::options::environment::conceal;
@@ -39,28 +37,28 @@ pub(super) fn run(options: &CheckOptions) -> Result<(), ExitError> {
         logs::want(args.common.log_level, args.common.log_format);
         let plan = args.certificate_plan(&*tls_options::load(args.tls_config()?)?)?;
         let certificates = plan.summary().map_or_else(String::new, |line| format!("\n{line}"));
-        let settings = check(&args)?;
+        let config = check(&args)?;
         if options.url.is_none() {
-            let mut warnings = nginx_warnings::differences(&args, &settings);
+            let mut warnings = nginx_warnings::differences(&args, &config);
             let mut directories = DirectorySearch::default();
-            match settings.applications.as_deref() {
+            match config.applications.as_deref() {
                 Some(apps) => {
-                    warnings.extend(apps.iter().flat_map(|app| directories.find(handlings(&app.settings))))
+                    warnings.extend(apps.iter().flat_map(|app| directories.find(handlings(&app.config))))
                 }
-                None => warnings.extend(directories.find(handlings(&settings))),
+                None => warnings.extend(directories.find(handlings(&config))),
             }
             warnings.iter().for_each(|warning| logs::say(Level::Warn, &conceal(warning)));
         }
-        Ok((summary(&args, &settings) + &certificates, settings))
+        Ok((summary(&args, &config) + &certificates, config))
     });
-    let (summary, settings) = checked.map_err(|why| options::placed(file, why))?;
-    let text = options.url.as_deref().map_or(Ok(summary), |url| explain(url, options, &settings))?;
+    let (summary, config) = checked.map_err(|why| options::placed(file, why))?;
+    let text = options.url.as_deref().map_or(Ok(summary), |url| explain(url, options, &config))?;
     logs::print(&format!("{text}\n"));
     Ok(())
 }
 
 /// Describes what would happen to a request for `url`. Its path is used as it is written.
-fn explain(url: &str, options: &CheckOptions, settings: &Settings) -> Result<String, ExitError> {
+fn explain(url: &str, options: &CheckOptions, config: &Config) -> Result<String, ExitError> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
     let rest = rest.split('#').next().unwrap_or_default();
     let (host, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
@@ -73,9 +71,9 @@ fn explain(url: &str, options: &CheckOptions, settings: &Settings) -> Result<Str
         "{} {slash}{target} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n",
         options.method.to_ascii_uppercase()
     );
-    match RequestReader::new(settings.config.limits).next(request.as_bytes()) {
+    match RequestReader::new(config.traffic.limits).next(request.as_bytes()) {
         Outcome::Done { value: head, .. } => {
-            Ok(balancer::explain(settings, &head, scheme == "https").join("\n"))
+            Ok(balancer::explain(config, &head, scheme == "https").join("\n"))
         }
         Outcome::Fault(fault) => {
             Err(ExitError::misuse(format!("--url, --method and --header are not a valid request: {fault}")))
@@ -98,7 +96,7 @@ pub(super) fn read(file: Option<&Path>) -> Result<Serve, ExitError> {
     }
 }
 
-fn check(args: &Serve) -> Result<Settings, ExitError> {
+fn check(args: &Serve) -> Result<Config, ExitError> {
     let common = &args.common;
     args.check_guard()?;
     let port = args.port().or(args.tls_port()).ok_or_else(no_port)?;
@@ -111,19 +109,19 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
         return Err(ExitError::misuse(format!("--port and --admin-port are both {admin}")));
     }
     let cores = reactor::core_count(&args.common.cores());
-    let settings = args.all_settings((traffic, admin), cores, &State::new(args), &BTreeSet::new())?;
-    guard_warnings::find(args, &settings).iter().for_each(|warning| logs::say(Level::Warn, warning));
+    let config = args.all_config((traffic, admin), cores, &State::new(args), &BTreeSet::new())?;
+    guard_warnings::find(args, &config).iter().for_each(|warning| logs::say(Level::Warn, warning));
     let mut password_files = BTreeSet::new();
-    match args.sections.as_ref().zip(settings.applications.as_deref()) {
+    match args.sections.as_ref().zip(config.applications.as_deref()) {
         Some((sections, apps)) => {
             for (section, app) in sections.iter().zip(apps) {
                 if let Some(problem) = &app.problem {
                     return Err(ExitError::misuse(&**problem));
                 }
-                check_replicas(args, &app.settings, &mut password_files)
+                check_replicas(args, &app.config, &mut password_files)
                     .map_err(|error| section.place.locate(error))?;
                 if !section.lifecycle.workers.is_empty()
-                    && app.settings.config.stop_signal == Signal::Interrupt
+                    && app.config.replicas.stop_signal == Signal::Interrupt
                 {
                     let why = "SIGINT also interrupts the processes that a worker's tasks have started; \
                                set stop-signal = \"TERM\" to let them finish";
@@ -131,21 +129,21 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
                 }
             }
         }
-        None => check_replicas(args, &settings, &mut password_files)?,
+        None => check_replicas(args, &config, &mut password_files)?,
     }
     match &args.log.access_log {
         Some(named) if named != "-" => find_folder(named)?,
         Some(_) | None => {}
     }
-    Ok(settings)
+    Ok(config)
 }
 
-pub(super) fn handlings(settings: &Settings) -> impl Iterator<Item = &Handling> {
-    settings.handling.routes.iter().map(|route| &route.settings.handling).chain([&settings.handling])
+pub(super) fn handlings(config: &Config) -> impl Iterator<Item = &Handling> {
+    config.handling.routes.iter().map(|route| &route.config.handling).chain([&config.handling])
 }
 
 pub(super) fn passwords_problem(handling: &Handling) -> Option<String> {
-    passwords::validate(handling.access.passwords.value()?)
+    validate_password_file(handling.access.passwords.value()?)
         .err()
         .map(|why| format!("--basic-auth-file: {why}"))
 }
@@ -168,31 +166,31 @@ pub(super) fn files_problem(handling: &Handling) -> Option<String> {
 /// `password_files` holds the files that have been checked, because many applications and routes may share one.
 fn check_replicas(
     args: &Serve,
-    settings: &Settings,
+    config: &Config,
     password_files: &mut BTreeSet<PathBuf>,
 ) -> Result<(), ExitError> {
     let has_new_file = |handling: &&Handling| {
         handling.access.passwords.value().is_some_and(|file| password_files.insert(file.to_path_buf()))
     };
-    for handling in handlings(settings).filter(has_new_file) {
+    for handling in handlings(config).filter(has_new_file) {
         passwords_problem(handling).map_or(Ok(()), |problem| Err(ExitError::misuse(problem)))?;
     }
     // These are only warnings, because the release command may create the files.
-    let mut missing: BTreeSet<String> = handlings(settings).filter_map(files_problem).collect();
-    for files in handlings(settings).filter_map(|handling| handling.files.as_ref()) {
+    let mut missing: BTreeSet<String> = handlings(config).filter_map(files_problem).collect();
+    for files in handlings(config).filter_map(|handling| handling.files.as_ref()) {
         let targets = files.directory.link_targets.iter().filter(|target| !target.is_dir());
         missing
             .extend(targets.map(|target| format!("--link-targets {} is not a directory", target.display())));
     }
     missing.iter().for_each(|problem| logs::say(Level::Warn, &conceal(problem)));
-    let lifecycle = &settings.lifecycle;
+    let lifecycle = &config.lifecycle;
     lifecycle
         .release_command
         .iter()
-        .try_for_each(|command| find_program("--release-command", command, settings))?;
-    lifecycle.workers.iter().try_for_each(|command| find_program("--worker-command", command, settings))?;
-    match &settings.config.driver {
-        Driver::Process { command, .. } => find_program("--replica-command", command, settings)?,
+        .try_for_each(|command| find_program("--release-command", command, config))?;
+    lifecycle.workers.iter().try_for_each(|command| find_program("--worker-command", command, config))?;
+    match &config.replicas.driver {
+        Driver::Process { command, .. } => find_program("--replica-command", command, config)?,
         Driver::Static(addresses) => addresses.iter().for_each(look_up),
         Driver::Docker(_) => {
             if let Err(why) = args.replica.engine.sweep().find_engine() {
@@ -204,16 +202,16 @@ fn check_replicas(
 }
 
 /// Checks that the program of a command exists and is executable. A name without a slash is looked up in `PATH`.
-fn find_program(option: &str, command: &[Box<str>], settings: &Settings) -> Result<(), ExitError> {
+fn find_program(option: &str, command: &[Box<str>], config: &Config) -> Result<(), ExitError> {
     let Some(program) = command.first().map(|word| &**word) else { return Ok(()) };
-    let directory = Path::new(settings.replica_directory.as_deref().unwrap_or("."));
+    let directory = Path::new(config.replicas.directory.as_deref().unwrap_or("."));
     let is_executable = |path: PathBuf| {
         directory
             .join(path)
             .metadata()
             .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
     };
-    let own_path = settings.replica_variables.iter().find(|(name, _)| &**name == "PATH");
+    let own_path = config.replicas.variables.iter().find(|(name, _)| &**name == "PATH");
     let path = own_path
         .map(|(_, path)| OsString::from(&**path))
         .or_else(|| std::env::var_os("PATH"))
@@ -251,8 +249,8 @@ fn find_folder(log: &str) -> Result<(), ExitError> {
 }
 
 /// Returns a line such as "3 replicas running `gunicorn ...`, clients at 127.0.0.1:8000, admin page at 127.0.0.1:5001".
-fn summary(args: &Serve, settings: &Settings) -> String {
-    let replicas = match args.sections.as_ref().zip(settings.applications.as_deref()) {
+fn summary(args: &Serve, config: &Config) -> String {
+    let replicas = match args.sections.as_ref().zip(config.applications.as_deref()) {
         Some((sections, apps)) => sections
             .iter()
             .zip(apps)
@@ -262,10 +260,10 @@ fn summary(args: &Serve, settings: &Settings) -> String {
                     route.hosts.iter().map(|host| &**host).chain(route.hosts.is_empty().then_some("*"));
                 let routes: Vec<String> = hosts.map(|host| format!("{host}{}", route.path)).collect();
                 let routes = if route.is_internal { vec!["internal".to_owned()] } else { routes };
-                format!("{} ({}): {}\n", app.name, routes.join(", "), describe(&section.args, &app.settings))
+                format!("{} ({}): {}\n", app.name, routes.join(", "), describe(&section.args, &app.config))
             })
             .collect(),
-        None => describe(args, settings) + ", ",
+        None => describe(args, config) + ", ",
     };
     let (scheme, second) = match args.second_port() {
         Some(port) => ("", format!(" and {}", args.common.addresses().urls("https://", port))),
@@ -276,33 +274,31 @@ fn summary(args: &Serve, settings: &Settings) -> String {
     format!("{replicas}clients at {clients}{second}, admin page at {admin}")
 }
 
-fn describe(args: &Serve, settings: &Settings) -> String {
+fn describe(args: &Serve, config: &Config) -> String {
     let counted = |count: usize, noun| {
         (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
     };
     let parts = [
-        Some(describe_replicas(args, &settings.config)),
-        counted(settings.lifecycle.workers.len(), "worker"),
-        settings
-            .handling
-            .files
-            .as_ref()
-            .map(|files| format!("files in {}", files.directory.root().display())),
-        counted(settings.handling.routes.len(), "route"),
+        Some(describe_replicas(args, config)),
+        counted(config.lifecycle.workers.len(), "worker"),
+        config.handling.files.as_ref().map(|files| format!("files in {}", files.directory.root().display())),
+        counted(config.handling.routes.len(), "route"),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 fn describe_replicas(args: &Serve, config: &Config) -> String {
     let counted = |count: usize| format!("{count} replica{}", if count == 1 { "" } else { "s" });
-    match (&config.driver, &args.replica.replica_command) {
+    match (&config.replicas.driver, &args.replica.replica_command) {
         (Driver::Process { .. }, Some(command)) => {
-            format!("{} running `{command}`", counted(config.replicas))
+            format!("{} running `{command}`", counted(config.replicas.count))
         }
-        (Driver::Process { .. }, None) if config.replicas == 0 => "no replicas".to_owned(),
-        (Driver::Process { .. }, None) => format!("{} running the built-in demo", counted(config.replicas)),
+        (Driver::Process { .. }, None) if config.replicas.count == 0 => "no replicas".to_owned(),
+        (Driver::Process { .. }, None) => {
+            format!("{} running the built-in demo", counted(config.replicas.count))
+        }
         (Driver::Docker(docker), _) => {
-            format!("{} in containers of {}", counted(config.replicas), docker.image)
+            format!("{} in containers of {}", counted(config.replicas.count), docker.image)
         }
         (Driver::Static(addresses), _) => {
             let named: Vec<&str> = args.addresses().collect();

@@ -4,7 +4,7 @@ use super::command_options::{AppCommand, Server, Target};
 use super::options::Serve;
 use super::state::State;
 use super::{check, status};
-use balancer::config::Output;
+use balancer::Output;
 use cli::network::connect::{self, Stream};
 use cli::options::sections::Place;
 use cli::process::logs;

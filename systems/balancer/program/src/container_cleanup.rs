@@ -15,7 +15,7 @@ use web::Method;
 use web::client::{BlockingResponse, ClientRequest, percent_encode};
 
 /// The label that marks the balancer's containers and networks. Its value is the network's name.
-pub const LABEL: &str = "ringwise.balancer";
+pub(crate) const LABEL: &str = "ringwise.balancer";
 
 /// The timeout for reads and writes on the engine's socket. Removing a running container can take a while.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
 /// Identifies the Docker Engine and the balancer whose containers are removed.
 #[derive(Clone, Debug)]
-pub struct Sweep {
+pub(crate) struct Sweep {
     /// The engine's socket.
     pub socket: PathBuf,
     /// The network of the replicas.
@@ -49,7 +49,7 @@ impl Sweep {
     ///
     /// # Errors
     /// Fails with exit status 3 when there is no engine, or when a container or network remains.
-    pub fn run(&self) -> Result<(usize, usize), ExitError> {
+    pub(crate) fn run(&self) -> Result<(usize, usize), ExitError> {
         let filter = percent_encode(&json!({ "label": [format!("{LABEL}={}", self.network)] }).to_string());
         let list = format!("/containers/json?all=true&filters={filter}");
         let containers =
@@ -121,7 +121,7 @@ impl Sweep {
     ///
     /// # Errors
     /// Fails with exit status 3 if it does not.
-    pub fn find_engine(&self) -> Result<(), ExitError> {
+    pub(crate) fn find_engine(&self) -> Result<(), ExitError> {
         UnixStream::connect(&self.socket).map(drop).map_err(|error| self.unreachable_error(&error))
     }
 

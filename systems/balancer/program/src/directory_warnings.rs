@@ -1,6 +1,6 @@
 //! Searches an application's directories for files that nginx would serve differently.
 
-use balancer::config::Handling;
+use balancer::Handling;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;

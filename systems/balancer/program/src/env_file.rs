@@ -27,8 +27,7 @@ pub(super) fn read(path: &Path) -> Result<Variables, String> {
 }
 
 fn parse(text: &str) -> Result<Variables, String> {
-    let mut parser =
-        Parser { rest: text.trim_start_matches('\u{feff}'), variables: BTreeMap::new(), size: 0 };
+    let mut parser = Parser { rest: text, variables: BTreeMap::new(), size: 0 };
     while !parser.rest.is_empty() {
         let before = &text[..text.len() - parser.rest.len()];
         parser.entry().map_err(|why| format!("line {}: {why}", before.matches('\n').count() + 1))?;

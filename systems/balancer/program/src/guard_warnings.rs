@@ -3,14 +3,13 @@
 use super::nginx_warnings;
 use super::options::{RouteSection, Section, Serve};
 use super::routes::ACCESS_KEYS;
-use balancer::Settings;
-use balancer::config::Network;
-use balancer::routes::EarlierRoutes;
+use balancer::{Config, EarlierRoutes};
 use cli::options::environment::conceal;
 use cli::options::ip_list::IpList;
 use cli::options::sections::Place;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use web::Network;
 
 /// The keys that come from the first matching route that sets them.
 const GUARD_KEYS: [&str; 6] = {
@@ -22,8 +21,8 @@ const GUARD_KEYS: [&str; 6] = {
 type Mistake = (&'static str, String);
 
 /// Returns a sentence for each mistake.
-pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
-    let mut warnings: Vec<String> = in_lists(settings, None).map(|(_, why)| why).collect();
+pub(super) fn find(args: &Serve, config: &Config) -> Vec<String> {
+    let mut warnings: Vec<String> = in_lists(config, None).map(|(_, why)| why).collect();
     warnings.extend(only_ipv6(args.common.addresses()));
     warnings.extend(nginx_warnings::mistakes(args));
     let mut report = |place: &Place, (key, why): Mistake| {
@@ -31,11 +30,10 @@ pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
     };
     let sections = args.sections.as_deref().unwrap_or_default();
     let owners = PathOwners::new(sections);
-    for (section, app) in sections.iter().zip(settings.applications.as_deref().unwrap_or_default()) {
-        let routes = &app.settings.handling.routes;
-        let all: Vec<&Settings> =
-            routes.iter().map(|route| &*route.settings).chain([&*app.settings]).collect();
-        in_lists(&app.settings, Some(&section.place))
+    for (section, app) in sections.iter().zip(config.applications.as_deref().unwrap_or_default()) {
+        let routes = &app.config.handling.routes;
+        let all: Vec<&Config> = routes.iter().map(|route| &*route.config).chain([&*app.config]).collect();
+        in_lists(&app.config, Some(&section.place))
             .chain(without_effect(&all))
             .for_each(|mistake| report(&section.place, mistake));
         if section.route.path.contains(',') {
@@ -67,8 +65,8 @@ fn only_ipv6(listen: &IpList) -> Option<String> {
 }
 
 /// If `place` is given, the lists are examined only if it sets one, because every application may inherit a long list.
-fn in_lists(settings: &Settings, place: Option<&Place>) -> impl Iterator<Item = Mistake> {
-    let access = &settings.handling.access;
+fn in_lists(config: &Config, place: Option<&Place>) -> impl Iterator<Item = Mistake> {
+    let access = &config.handling.access;
     let sets = |key| place.is_none_or(|place| place.sets(key));
     let allow = access.allow.value().filter(|_| sets("allow") || sets("deny")).map_or(&[][..], |list| list);
     let deny = access.deny.value().filter(|_| sets("deny")).map_or(&[][..], |list| list);
@@ -98,9 +96,9 @@ fn in_lists(settings: &Settings, place: Option<&Place>) -> impl Iterator<Item = 
 }
 
 /// Returns the keys that only adjust a guard which none of `users` has.
-fn without_effect(users: &[&Settings]) -> Vec<Mistake> {
-    let has_limit = users.iter().any(|settings| settings.rules.rate_limit.is_some());
-    let has_service = users.iter().any(|settings| settings.handling.access.forward_auth.value().is_some());
+fn without_effect(users: &[&Config]) -> Vec<Mistake> {
+    let has_limit = users.iter().any(|config| config.rules.rate_limit.is_some());
+    let has_service = users.iter().any(|config| config.handling.access.forward_auth.value().is_some());
     let pairs = [
         (has_limit, "rate-limit-burst", "rate-limit"),
         (has_service, "forward-auth-headers", "forward-auth"),

@@ -3,9 +3,7 @@
 
 use super::option_values::{header_name, network};
 use super::rule_options::{OrEmpty, given, or_empty};
-use balancer::config::{FastCgi, Files, Handling, Network};
-use balancer::routes::{Access, AccessRule, ForwardAuth};
-use balancer::rules::HeaderRule;
+use balancer::{Access, AccessRule, FastCgi, Files, ForwardAuth, Handling, HeaderRule};
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use cli::options::values;
@@ -15,6 +13,7 @@ use rustix::process::{Resource, getrlimit};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use web::Network;
 use web::client::ClientRequest;
 use web::files::{self, Directory};
 

@@ -1,4 +1,4 @@
-//! Finds the program's entries for the [list of problems](balancer::problems).
+//! Finds the program's entries for the list of [problems](Problem).
 
 use super::access_log::lock;
 use super::check::{files_problem, handlings, passwords_problem};
@@ -6,9 +6,7 @@ use super::guard_warnings;
 use super::log_losses::recent_losses;
 use super::options::Serve;
 use super::state::State;
-use balancer::Settings;
-use balancer::config::{Application, Handling, Host as _, Inspector};
-use balancer::problems::{Kind, Problem};
+use balancer::{Application, Config, Handling, Host as _, Inspector, Kind, Problem};
 use cli::process::logs::{self, Level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -19,18 +17,18 @@ use std::sync::{Arc, Mutex, OnceLock};
 static FIRST_PARENT: OnceLock<u32> = OnceLock::new();
 
 /// Gives the settings their inspector, and logs the probable mistakes in the configuration.
-pub(super) fn attach(settings: &mut Settings, args: &Serve, state: &Arc<State>) {
+pub(super) fn attach(config: &mut Config, args: &Serve, state: &Arc<State>) {
     FIRST_PARENT.get_or_init(parent_id);
-    let warnings = guard_warnings::find(args, settings);
+    let warnings = guard_warnings::find(args, config);
     warnings.iter().for_each(|warning| logs::say(Level::Warn, warning));
     let mistake = |text| {
         Problem::new("", Kind::Configuration, "a setting is probably a mistake", text).already_logged()
     };
     let mistakes = warnings.iter().map(mistake).collect();
-    let apps = settings.applications.as_deref().unwrap_or_default().iter();
+    let apps = config.applications.as_deref().unwrap_or_default().iter();
     let broken = apps.zip(args.of_each_application()).filter(|(app, _)| app.problem.is_some());
     let broken = broken.map(|(app, args)| (app.name.clone(), args.clone())).collect();
-    settings.inspector = Some(Arc::new(MachineInspector { state: state.clone(), mistakes, broken }));
+    config.inspector = Some(Arc::new(MachineInspector { state: state.clone(), mistakes, broken }));
 }
 
 struct MachineInspector {
@@ -48,10 +46,10 @@ impl std::fmt::Debug for MachineInspector {
 }
 
 impl Inspector for MachineInspector {
-    fn inspect(&self, settings: &Settings) -> Vec<Problem> {
-        let apps: Vec<(&str, &Settings)> = match &settings.applications {
-            Some(apps) => apps.iter().map(|app| (&*app.name, &*app.settings)).collect(),
-            None => vec![("", settings)],
+    fn inspect(&self, config: &Config) -> Vec<Problem> {
+        let apps: Vec<(&str, &Config)> = match &config.applications {
+            Some(apps) => apps.iter().map(|app| (&*app.name, &*app.config)).collect(),
+            None => vec![("", config)],
         };
         let mut found: BTreeSet<Problem> = self.mistakes.iter().cloned().chain(recent_losses()).collect();
         let mut add = |app, summary, text: Option<String>| {
@@ -77,7 +75,7 @@ impl Inspector for MachineInspector {
         let buffers = |handling: &Handling| {
             handling.buffers_requests || !(handling.streams_responses || handling.lacks_replicas)
         };
-        if settings.buffer_disk > 0 && apps.iter().flat_map(|(_, app)| handlings(app)).any(buffers) {
+        if config.buffers.disk > 0 && apps.iter().flat_map(|(_, app)| handlings(app)).any(buffers) {
             add("", "the directory for buffers is unusable", self.buffer_problem());
         }
         found.into_iter().collect()

@@ -1,9 +1,6 @@
 //! The `balancer` program and its subcommands. The module `acme` obtains and renews certificates.
-//!
-//! This library is internal. Only the items that `serve` re-exports are released.
 
 #![forbid(unsafe_code)]
-#![doc(hidden)]
 
 mod access_log;
 mod acme;
@@ -11,7 +8,8 @@ mod applications;
 mod check;
 mod command_options;
 mod commands;
-pub mod container_cleanup;
+mod config;
+mod container_cleanup;
 mod directory_warnings;
 mod env_file;
 mod guard_warnings;
@@ -27,16 +25,15 @@ mod route_options;
 mod routes;
 mod rule_options;
 mod sections;
-mod settings;
 mod state;
 mod status;
 mod stop_times;
 mod tls;
 
 use acme::CertificateManager;
-use balancer::config::HealthCheck;
-use balancer::demo_replica::{self, DemoReplica};
-use balancer::{Balancer, Http2, Settings, metrics};
+use balancer::{
+    Balancer, DemoConfig, DemoReplica, HEALTHY_REPLICAS_GAUGE, HealthCheck, Http2, REPLICAS_GAUGE,
+};
 use cli::doctor::{self, Start};
 use cli::network::ports::{Guard, Ports, no_port, tls_field};
 use cli::process::logs::{self, Level};
@@ -132,28 +129,28 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     if args.sections.is_some() {
         state.lock(handover.is_some())?;
     }
-    let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
+    let mut config = args.all_config((traffic, admin), count, &state, &BTreeSet::new())?;
     if !args.has_served() {
-        applications::require_one_usable(&settings)?;
+        applications::require_one_usable(&config)?;
     }
-    state.check_writable(&settings)?;
-    inspection::attach(&mut settings, args, &state);
+    state.check_writable(&config)?;
+    inspection::attach(&mut config, args, &state);
     commands::publish_admin_url(args, admin, &state);
-    settings.admin_requires_tls = ports.requires_tls();
-    settings.config.access_log = args.access_log()?;
-    settings.container_output = args.container_output(&state)?;
+    config.admin.requires_tls = ports.requires_tls();
+    config.logs.access = args.access_log()?;
+    config.logs.container_output = args.container_output(&state)?;
     let uses_connect_check = args.sections.is_none()
-        && settings.handling.fastcgi.is_none()
-        && settings.config.health.check == HealthCheck::Connect;
-    let has_own_paths = settings.config.control_on_traffic_port;
+        && config.handling.fastcgi.is_none()
+        && config.health.check == HealthCheck::Connect;
+    let has_own_paths = config.admin.control_on_traffic_port;
     let credentials = ports.credentials().expect("`secure` has loaded the credentials");
     let certificate_plan = args.certificate_plan(&credentials)?;
     certificate_plan.create_store()?;
     let certificates = CertificateManager::new(managed, credentials, secure.unwrap_or(traffic).port())?;
-    settings.https = certificates.apply(certificate_plan);
+    config.https = certificates.apply(certificate_plan);
     let mut reloader =
-        Reloader::new(args, &settings, certificates.clone(), &state, traffic, admin, count).with_pages(pages);
-    let mut plan = common.runtime("balancer", settings, ports.into_addresses());
+        Reloader::new(args, &config, certificates.clone(), &state, traffic, admin, count).with_pages(pages);
+    let mut plan = common.runtime("balancer", config, ports.into_addresses());
     plan.shutdown_timeout = args.shutdown_timeout();
     // The proxy sends a body on straight from the receive buffer, so each buffer costs one system call.
     (plan.limits.buffers, plan.limits.buffer_bytes) = (128, 128 << 10);
@@ -193,7 +190,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
             let sum = |cores: &[Metrics], name| cores.iter().map(|core| core.number(name)).sum::<i64>();
             let has_unhealthy = || {
                 let cores = gatherer.gather();
-                sum(&cores, metrics::REPLICAS_HEALTHY) < sum(&cores, metrics::REPLICAS)
+                sum(&cores, HEALTHY_REPLICAS_GAUGE) < sum(&cores, REPLICAS_GAUGE)
             };
             while has_unhealthy() && Instant::now() < until {
                 std::thread::sleep(Duration::from_millis(5));
@@ -206,7 +203,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     });
     // Each core queues its last access log lines when its service is dropped, so the log can be flushed only after `run`
     // returns.
-    let result = reactor::run::<Http2<Balancer<Settings>>>(plan).map(drop);
+    let result = reactor::run::<Http2<Balancer>>(plan).map(drop);
     access_log::finish();
     result
 }
@@ -217,7 +214,7 @@ fn be_replica(args: &BeReplica) -> Result<(), ExitError> {
     let ports = Ports::of_child();
     let at = SocketAddr::new(args.listen, args.port);
     let listen = ports.bind("--listen", "hello", at, Guard::Token(false))?;
-    let mut plan = RuntimeConfig::new("replica", demo_replica::Config { listen: listen.into(), id: args.id });
+    let mut plan = RuntimeConfig::new("replica", DemoConfig { listen: listen.into(), id: args.id });
     // One core is enough for a greeting.
     plan.use_one_core(&[], args.id as usize);
     // The replica does little work, so it may run on any free CPU.

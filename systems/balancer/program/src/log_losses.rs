@@ -1,6 +1,6 @@
 //! Remembers which logs have lost lines, for the list of problems.
 
-use balancer::problems::{Kind, Problem};
+use balancer::{Kind, Problem};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -2,10 +2,7 @@
 
 use super::options::{Protocol, RouteSection, Section, Serve};
 use super::routes::ACCESS_KEYS;
-use balancer::Settings;
-use balancer::config::Handling;
-use balancer::routes::EarlierRoutes;
-use balancer::rules::HeaderRule;
+use balancer::{Config, EarlierRoutes, Handling, HeaderRule};
 use cli::options::environment;
 use cli::options::sections::Place;
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,14 +130,13 @@ fn endless_redirect(route: &RouteSection, index: usize) -> Option<(&'static str,
 }
 
 /// Returns the differences from nginx that a working site may have on purpose. They are not problems, so only `check` reports them.
-pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
+pub(super) fn differences(args: &Serve, config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
-    let Some((sections, apps)) = args.sections.as_ref().zip(settings.applications.as_deref()) else {
-        let is_chosen =
-            top_level(args).is_some_and(|top| top.sets("control-on-traffic-port") || top.sets("classic"));
+    let Some((sections, apps)) = args.sections.as_ref().zip(config.applications.as_deref()) else {
+        let is_chosen = top_level(args).is_some_and(|top| top.sets("control-on-traffic-port"));
         let is_site = matches!(args.names_replicas(), Ok(true)) || args.handling.directory().is_some();
         warnings.extend((is_site && args.control_on_traffic_port && !is_chosen).then(|| OWN_PATHS.into()));
-        warnings.extend(lacks_host_rule(args, settings).then(|| VIRTUAL_HOST.into()));
+        warnings.extend(lacks_host_rule(args, config).then(|| VIRTUAL_HOST.into()));
         return warnings;
     };
     let has_only_localhost =
@@ -152,14 +148,14 @@ pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
         if route.is_internal {
             continue;
         }
-        if !targets.contains(&place.name) && has_unused_replicas(&app.settings.handling) {
+        if !targets.contains(&place.name) && has_unused_replicas(&app.config.handling) {
             warnings.push(place.error_at("fallback", UNUSED_REPLICAS).sentence);
         }
         if has_only_localhost && !args.common.listen.is_loopback() {
             warnings.push(place.error_at("host", ONLY_LOCALHOST).sentence);
         }
-        warnings.extend(in_forwarding(place, args, &app.settings, !route.path.is_empty(), route.strips_path));
-        for (RouteSection { place, keys, .. }, loaded) in routes.iter().zip(&app.settings.handling.routes) {
+        warnings.extend(in_forwarding(place, args, &app.config, !route.path.is_empty(), route.strips_path));
+        for (RouteSection { place, keys, .. }, loaded) in routes.iter().zip(&app.config.handling.routes) {
             let other = keys.app.as_ref().and_then(|name| by_name.get(name));
             let strips = keys.strip_path == Some(true);
             if other.is_some() || strips || loses_prefix(place) {
@@ -167,7 +163,7 @@ pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
                 warnings.extend(in_forwarding(
                     place,
                     other.map_or(args, |other| &other.args),
-                    &loaded.settings,
+                    &loaded.config,
                     has_prefix,
                     strips,
                 ));
@@ -178,7 +174,7 @@ pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
 }
 
 fn has_unused_replicas(app: &Handling) -> bool {
-    let mut all = app.routes.iter().map(|route| &route.settings.handling).chain([app]);
+    let mut all = app.routes.iter().map(|route| &route.config.handling).chain([app]);
     !app.lacks_replicas && !all.any(|handling| handling.may_forward() && handling.other_app.is_none())
 }
 
@@ -186,11 +182,11 @@ fn has_unused_replicas(app: &Handling) -> bool {
 fn in_forwarding(
     place: &Place,
     target: &Serve,
-    settings: &Settings,
+    config: &Config,
     has_prefix: bool,
     strips: bool,
 ) -> Vec<String> {
-    let handling = &settings.handling;
+    let handling = &config.handling;
     if handling.lacks_replicas || !handling.may_forward() || target.replica_protocol == Protocol::FastCgi {
         return Vec::new();
     }
@@ -203,7 +199,7 @@ fn in_forwarding(
         ),
         (loses_prefix(place) && handling.rewrites_redirects != Some(false), "rewrite", REWRITTEN),
         (keeps_prefix && target.addresses().any(|url| url.ends_with('/')), "path", FINAL_SLASH),
-        (lacks_host_rule(target, settings), "replica-address", VIRTUAL_HOST),
+        (lacks_host_rule(target, config), "replica-address", VIRTUAL_HOST),
     ];
     differences
         .into_iter()
@@ -227,8 +223,8 @@ fn loses_prefix(place: &Place) -> bool {
 }
 
 /// A URL with a domain and no port usually names a hosted service, which selects the site by `Host`.
-fn lacks_host_rule(target: &Serve, settings: &Settings) -> bool {
+fn lacks_host_rule(target: &Serve, config: &Config) -> bool {
     let mut hosts = target.addresses().filter_map(|url| Some(url.split_once("://")?.1));
     hosts.any(|host| host.contains('.') && !host.contains(':') && host.contains(char::is_alphabetic))
-        && !settings.rules.all_request_headers().iter().any(HeaderRule::is_for_host)
+        && !config.rules.all_request_headers().iter().any(HeaderRule::is_for_host)
 }

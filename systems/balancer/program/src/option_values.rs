@@ -1,9 +1,10 @@
 //! Parsers for the balancer's option values. Each error message describes the values that are accepted.
 
-use balancer::config::{KeyFrom, Network};
+use balancer::KeyFrom;
 use cli::options::values;
 use machine::Signal;
 use std::time::Duration;
+use web::Network;
 use wire::http::{FIELDS_CEILING, HEAD_CEILING};
 
 /// A timeout of 100 years. It never expires in practice, but adding it to the current time does not overflow.
@@ -200,28 +201,17 @@ pub(super) fn shell_free_words(text: &str) -> Result<Vec<Box<str>>, String> {
     }
 }
 
-/// Splits a command line at whitespace outside quotes.
+/// Splits a command line at whitespace outside quotes. No shell interprets the command, so `\` and `#` are ordinary characters.
 pub(super) fn words(text: &str) -> Result<Vec<Box<str>>, String> {
-    let (mut words, mut word): (Vec<Box<str>>, Option<String>) = (Vec::new(), None);
-    let mut quote = None;
-    for each in text.chars() {
-        match (quote, each) {
-            (Some(open), each) if each == open => quote = None,
-            (Some(_), each) => word.get_or_insert_default().push(each),
-            (None, '"' | '\'') => {
-                quote = Some(each);
-                word.get_or_insert_default();
-            }
-            (None, each) if each.is_whitespace() => words.extend(word.take().map(Into::into)),
-            (None, each) => word.get_or_insert_default().push(each),
-        }
+    // Two Unicode noncharacters stand in for them, because `shlex` would read an escape and a comment.
+    const BACKSLASH: &str = "\u{fdd0}";
+    const HASH: &str = "\u{fdd1}";
+    let words = shlex::split(&text.trim().replace('\\', BACKSLASH).replace('#', HASH))
+        .ok_or_else(|| format!("{text:?} has an unterminated quote"))?;
+    if words.is_empty() {
+        return Err("the command of a replica is empty".into());
     }
-    words.extend(word.map(Into::into));
-    match (quote, words.is_empty()) {
-        (Some(_), _) => Err(format!("{text:?} has an unterminated quote")),
-        (None, true) => Err("the command of a replica is empty".into()),
-        (None, false) => Ok(words),
-    }
+    Ok(words.iter().map(|word| word.replace(BACKSLASH, "\\").replace(HASH, "#").into()).collect())
 }
 
 /// Reads either a network such as `10.0.0.0/8`, or a single host in a form that [`values::host`] accepts.
@@ -243,6 +233,10 @@ mod tests {
         };
         check("python3 -m http.server {port}", &["python3", "-m", "http.server", "{port}"]);
         check("sh -c 'exec a  \"b\"' \"\" x", &["sh", "-c", "exec a  \"b\"", "", "x"]);
+        check(
+            r#"app --match \d+ --color #fff "\$x""#,
+            &["app", "--match", r"\d+", "--color", "#fff", r"\$x"],
+        );
         assert!(words("  ").is_err() && words("a 'b").is_err());
     }
 

@@ -1,4 +1,4 @@
-//! The subcommands and options of `balancer`. `settings.rs` turns the options of `serve` into a configuration.
+//! The subcommands and options of `balancer`. `config.rs` turns the options of `serve` into a configuration.
 
 use super::acme::AcmeOptions;
 use super::command_options::{AppCommand, CheckOptions};
@@ -11,11 +11,7 @@ use super::option_values::{
 use super::route_options::RouteKeys;
 use super::rule_options::RuleOptions;
 use super::stop_times::with_drain_default;
-use balancer::access_log::{AccessLogFormat, LogField, Sample};
-use balancer::balancing::Algorithm;
-use balancer::balancing::hash_ring::HashPair;
-use balancer::config::{Lifecycle, Network, Route};
-use balancer::routes::Matcher;
+use balancer::{AccessLogFormat, Algorithm, HashPair, Lifecycle, LogField, Matcher, Route, Sample};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use cli::network::ports::MainPort;
 use cli::network::server_options::ServerOptions;
@@ -29,6 +25,7 @@ use reactor::ExitError;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
+use web::Network;
 
 /// The default number of replicas.
 pub(super) const REPLICAS: usize = 3;
@@ -157,7 +154,7 @@ pub(super) struct Serve {
           value_parser = network)]
     pub(super) trusted_proxy: Vec<Network>,
     /// Whether /rep, /add and /rm are served on the traffic port as well as on the admin port
-    #[arg(long, alias = "classic", env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", default_value = "on",
+    #[arg(long, env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", default_value = "on",
           action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) control_on_traffic_port: bool,
     /// The part of a request that selects its replica: request-id (no affinity), path, client-ip, header:NAME or cookie (set by the
@@ -290,7 +287,7 @@ pub(super) struct HealthOptions {
     #[arg(long, env = "RINGWISE_HEALTH_HOST", value_name = "NAME", value_parser = health_host)]
     pub(super) health_host: Option<Box<str>>,
     /// Interval between health checks; at least 10ms
-    #[arg(long, alias = "heartbeat-interval", env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = interval)]
+    #[arg(long, env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = interval)]
     pub(super) health_interval: Duration,
     /// Timeout of a health check; at least 10ms [default: the longer of 3s and --health-interval; for the built-in demo replicas,
     /// --health-interval]

@@ -10,8 +10,7 @@ use super::commands::publish_admin_url;
 use super::inspection;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::state::State;
-use balancer::Settings;
-use balancer::config::Driver;
+use balancer::{Config, Driver};
 use cli::options;
 use cli::process::logs;
 use cli::security::tls_options;
@@ -40,7 +39,7 @@ pub(super) struct Reloader {
 impl Reloader {
     pub(super) fn new(
         first: &Serve,
-        settings: &Settings,
+        config: &Config,
         certificates: Arc<CertificateManager>,
         state: &Arc<State>,
         traffic: SocketAddr,
@@ -50,8 +49,8 @@ impl Reloader {
         Self {
             first: first.clone(),
             state: state.clone(),
-            running: names(settings),
-            driver: settings.config.driver.clone(),
+            running: names(config),
+            driver: config.replicas.driver.clone(),
             pages: BTreeSet::new(),
             certificates,
             traffic,
@@ -65,12 +64,12 @@ impl Reloader {
     }
 
     /// Reads the configuration and returns the settings that can take effect.
-    pub(super) fn reload(&mut self) -> Result<Settings, ExitError> {
+    pub(super) fn reload(&mut self) -> Result<Config, ExitError> {
         self.read()
             .map_err(|error| ExitError { sentence: options::environment::explain(&error.sentence), ..error })
     }
 
-    fn read(&mut self) -> Result<Settings, ExitError> {
+    fn read(&mut self) -> Result<Config, ExitError> {
         let Action::Serve(args) = options::again::<Cli>()?.what else {
             return Err(ExitError::misuse("only `balancer serve` can reload its configuration"));
         };
@@ -113,26 +112,25 @@ impl Reloader {
                 .push("the changed replica-protocol takes effect only after a restart or SIGUSR2".into());
         }
         args.check_tls_is_kept(&first)?;
-        let mut settings = args.all_settings(
+        let mut config = args.all_config(
             (self.traffic, self.admin),
             self.cores,
             &self.state,
             &self.running.clone().unwrap_or_default(),
         )?;
         if self.running.as_ref().is_none_or(BTreeSet::is_empty) {
-            require_one_usable(&settings)?;
+            require_one_usable(&config)?;
         }
-        settings.container_output = args.container_output(&self.state)?;
-        let config = &mut settings.config;
+        config.logs.container_output = args.container_output(&self.state)?;
         if drivers[0] != DriverName::Static && args.sections.is_none() {
             // The Docker options were restored above, so a difference here means that the contents of the seccomp file have
             // changed.
-            if drivers[0] == DriverName::Docker && config.driver != self.driver {
+            if drivers[0] == DriverName::Docker && config.replicas.driver != self.driver {
                 held_back.push(
                     "the changed docker-seccomp profile takes effect only after a restart or SIGUSR2".into(),
                 );
             }
-            config.driver = self.driver.clone();
+            config.replicas.driver = self.driver.clone();
         }
         config.needs_restart =
             held_back.iter().map(|note| options::environment::conceal(note).into()).collect();
@@ -142,10 +140,10 @@ impl Reloader {
         if args.sections.is_some() {
             self.state.lock(false)?;
         }
-        config.access_log = args.access_log()?;
+        config.logs.access = args.access_log()?;
         plan.create_store()?;
         self.certificates.replace_files(tls_config)?;
-        settings.https = self.certificates.apply(plan);
+        config.https = self.certificates.apply(plan);
         if self.running.is_none() && args.sections.is_some() {
             publish_admin_url(&args, self.admin, &self.state);
             self.state.follow_containers(&args.replica.engine.docker_network);
@@ -156,18 +154,18 @@ impl Reloader {
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);
         }
-        inspection::attach(&mut settings, &args, &self.state);
+        inspection::attach(&mut config, &args, &self.state);
         logs::say(logs::Level::Info, "the configuration was reloaded");
-        (self.running, self.pages) = (names(&settings), pages);
-        Ok(settings)
+        (self.running, self.pages) = (names(&config), pages);
+        Ok(config)
     }
 }
 
 /// Returns the names of the applications that run a version. The next reload uses these names when it cannot read a file that an
 /// application's replicas need. If the application is listed, the reload still succeeds, and the current version keeps running.
 /// Applications that only redirect or serve files have no running version, so they are omitted.
-fn names(settings: &Settings) -> Option<BTreeSet<Box<str>>> {
-    let apps = settings.applications.as_ref()?.iter();
+fn names(config: &Config) -> Option<BTreeSet<Box<str>>> {
+    let apps = config.applications.as_ref()?.iter();
     Some(apps.filter(|app| !app.runs_nothing()).map(|app| app.name.clone()).collect())
 }
 

@@ -1,6 +1,6 @@
 //! The keys that exist only in the `[[app.NAME.route]]` tables of the configuration file.
 
-use balancer::routes::{HeaderCondition, PathCondition, Pattern, Template};
+use balancer::{HeaderCondition, PathCondition, Pattern, Template};
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use wire::http::check_field;

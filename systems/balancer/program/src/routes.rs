@@ -3,9 +3,7 @@
 use super::handling_options::{HandlingOptions, Replicas};
 use super::options::{Protocol, RouteSection, Section, Serve};
 use super::route_options::RouteKeys;
-use balancer::Settings;
-use balancer::config::{FixedResponse, InnerRoute, Rewrite};
-use balancer::routes::{AccessRule, Matcher, Template};
+use balancer::{AccessRule, Config, FixedResponse, InnerRoute, Matcher, Rewrite, Template};
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _};
 use cli::options::sections::Place;
 use reactor::ExitError;
@@ -172,15 +170,15 @@ impl RouteSection {
     /// routes.
     pub(super) fn load(
         &self,
-        app: &Settings,
+        app: &Config,
         stripped: &str,
         replicas: Replicas,
         number: usize,
     ) -> Result<InnerRoute, ExitError> {
         let Self { place, keys, matcher, args } = self;
-        let mut settings = app.clone();
-        settings.config.timeouts = args.timeouts(&app.config.driver);
-        settings.rules = args.rules.load(app.rules.cookie.is_some())?;
+        let mut config = app.clone();
+        config.timeouts = args.timeouts(&app.replicas.driver);
+        config.rules = args.rules.load(app.rules.cookie.is_some())?;
         let replicas = if keys.app.is_some() { Replicas::Http } else { replicas };
         let mut handling =
             args.handling.load(replicas, place.sets("files") && args.handling.directory().is_some())?;
@@ -201,12 +199,12 @@ impl RouteSection {
         handling.is_unlogged = keys.log == Some(false);
         handling.rate_limit_scope =
             place.sets("rate-limit").then(|| format!("{}/{number}", place.name).into());
-        settings.handling = handling;
+        config.handling = handling;
         Ok(InnerRoute {
             matcher: matcher.clone(),
             file_paths: self.file_paths(stripped.as_bytes()),
             names_fallback: place.sets("fallback"),
-            settings: settings.into(),
+            config: config.into(),
         })
     }
 

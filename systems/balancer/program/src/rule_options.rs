@@ -2,8 +2,7 @@
 //! empty string unsets an option, so that an application's section can turn off a rule that it would inherit from the top level.
 
 use super::option_values::{delay, network};
-use balancer::config::Network;
-use balancer::rules::{
+use balancer::{
     AffinityCookie, ErrorPage, HeaderRule, Maintenance, RateLimit, Redirect, RedirectList, Rules, SameSite,
     SharedRules,
 };
@@ -14,6 +13,7 @@ use reactor::ExitError;
 use std::mem::take;
 use std::num::NonZeroU32;
 use std::time::Duration;
+use web::Network;
 use web::files::links::{self, Purpose};
 
 /// The maximum size of a page's file, in KiB. Each response holds a copy of the page.
@@ -130,26 +130,25 @@ impl RuleOptions {
         })?;
         let burst = self.rate_limit_burst.and_then(NonZeroU32::new);
         let page = self.maintenance_page.as_deref().filter(|file| !file.is_empty());
-
-        let mut maintenance = Maintenance::default();
-        maintenance.allowed = given(&self.maintenance_allow);
-        maintenance.retry_after = self.maintenance_retry_after;
-        maintenance.page = page.map(|file| read_page("--maintenance-page", file)).transpose()?;
-
-        let mut rules = Rules::default();
-        rules.cookie = has_cookie.then_some(cookie);
-        rules.shared = self.shared.clone();
-        rules.redirects = given(&self.redirect);
-        rules.request_headers = given(&self.request_header);
-        rules.response_headers = given(&self.response_header);
-        rules.rate_limit =
-            self.rate_limit.map(|(count, period)| RateLimit::new(count, period, burst.unwrap_or(count)));
-        rules.rate_limit_exempt = given(&self.rate_limit_exempt);
-        rules.maintenance = self.maintenance.then_some(maintenance);
-        for text in self.error_page.iter().filter(|text| !text.is_empty()) {
-            rules.error_pages.push(error_page(text)?);
-        }
-        Ok(rules)
+        let maintenance = Maintenance {
+            allowed: given(&self.maintenance_allow),
+            retry_after: self.maintenance_retry_after,
+            page: page.map(|file| read_page("--maintenance-page", file)).transpose()?,
+        };
+        let error_pages = self.error_page.iter().filter(|text| !text.is_empty());
+        Ok(Rules {
+            cookie: has_cookie.then_some(cookie),
+            shared: self.shared.clone(),
+            redirects: given(&self.redirect),
+            request_headers: given(&self.request_header),
+            response_headers: given(&self.response_header),
+            rate_limit: self
+                .rate_limit
+                .map(|(count, period)| RateLimit::new(count, period, burst.unwrap_or(count))),
+            rate_limit_exempt: given(&self.rate_limit_exempt),
+            maintenance: self.maintenance.then_some(maintenance),
+            error_pages: error_pages.map(|text| error_page(text)).collect::<Result<_, _>>()?,
+        })
     }
 }
 
@@ -202,7 +201,19 @@ fn read_page(option: &str, file: &str) -> Result<Box<str>, ExitError> {
         if !metadata.is_file() || metadata.len() > PAGE_KIB_MAX * 1024 {
             return Err(format!("a page must be a regular file of at most {PAGE_KIB_MAX} KiB").into());
         }
-        Ok(cli::text::decode(&links::read(file.as_ref(), Purpose::Publish, PAGE_KIB_MAX)?)?)
+        let bytes = links::read(file.as_ref(), Purpose::Publish, PAGE_KIB_MAX)?;
+        Ok(cli::text::decode_values(&bytes, undecoded_outside_comments)?)
     };
     read().map(Into::into).map_err(|why| ExitError::misuse(format!("{option} {file}: {why}")))
+}
+
+/// Returns the offset of the first undecodable bytes of a page that are not in an HTML comment.
+fn undecoded_outside_comments(html: &str) -> Option<usize> {
+    let mut parts = html.split("<!--");
+    let first = parts.next();
+    let after_comments = parts.filter_map(|part| Some(part.split_once("-->")?.1));
+    first
+        .into_iter()
+        .chain(after_comments)
+        .find_map(|text| Some(html.substr_range(text)?.start + text.find(cli::text::UNDECODED)?))
 }

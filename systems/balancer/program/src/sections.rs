@@ -8,9 +8,7 @@ use super::options::{
 };
 use super::routes;
 use super::rule_options::RuleOptions;
-use balancer::config::{Lifecycle, Route};
-use balancer::control::replica_names::is_hostname;
-use balancer::rules::Redirect;
+use balancer::{Lifecycle, Redirect, Route, is_hostname};
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _};
 use cli::options::sections::{self, Grammar, Place};
@@ -186,13 +184,14 @@ impl Serve {
         if host.is_empty() && matches.contains_id("host") {
             return Err(place.error_at("host", "the list of hosts is empty; omit it to match every host"));
         }
-        let mut route = Route::default();
-        route.hosts = if host.iter().any(|host| &**host == "*") { Vec::new() } else { host };
-        route.path = path.unwrap_or_default();
-        route.strips_path = strip_path.unwrap_or(false);
         let has_only_workers =
             !lifecycle.workers.is_empty() && !args.names_replicas()? && args.handling.directory().is_none();
-        route.is_internal = internal.unwrap_or(has_only_workers && routes.is_empty() && !place.sets("host"));
+        let route = Route {
+            hosts: if host.iter().any(|host| &**host == "*") { Vec::new() } else { host },
+            path: path.unwrap_or_default(),
+            strips_path: strip_path.unwrap_or(false),
+            is_internal: internal.unwrap_or(has_only_workers && routes.is_empty() && !place.sets("host")),
+        };
         // Only the section's own redirects are checked, because an inherited top-level rule may be meant for
         // another application.
         if matches.contains_id("redirect") && !Redirect::all_apply_to(args.rules.redirects().iter(), &route) {

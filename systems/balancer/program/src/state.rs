@@ -15,10 +15,7 @@ mod response_space;
 mod user_sockets;
 
 use super::options::Serve;
-use balancer::Settings;
-use balancer::access_log::LogSink;
-use balancer::balancing::Key;
-use balancer::config::{History, Host, Output, OutputQuery, Run};
+use balancer::{Config, History, Host, Key, LogSink, Output, OutputQuery, Run};
 use capture::Capture;
 use cli::options;
 use cli::process::logs::{self, Level};
@@ -137,10 +134,10 @@ impl State {
     }
 
     /// Fails if no application can start, because each lacks a writable directory for its sockets.
-    pub(super) fn check_writable(&self, settings: &Settings) -> Result<(), ExitError> {
-        let apps: Vec<&Settings> = match &settings.applications {
-            Some(apps) => apps.iter().map(|app| -> &Settings { &app.settings }).collect(),
-            None => vec![settings],
+    pub(super) fn check_writable(&self, config: &Config) -> Result<(), ExitError> {
+        let apps: Vec<&Config> = match &config.applications {
+            Some(apps) => apps.iter().map(|app| -> &Config { &app.config }).collect(),
+            None => vec![config],
         };
         let problems: Vec<String> = apps.iter().filter_map(|app| self.socket_problem(app)).collect();
         if let Some(problem) = problems.first().filter(|_| problems.len() == apps.len()) {
@@ -149,8 +146,8 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn socket_problem(&self, app: &Settings) -> Option<String> {
-        let own = self.path("run").ok().filter(|_| app.config.driver.has_sockets())?;
+    pub(super) fn socket_problem(&self, app: &Config) -> Option<String> {
+        let own = self.path("run").ok().filter(|_| app.replicas.driver.has_sockets())?;
         let of_users = app.lifecycle.user.as_ref().and(self.user_sockets());
         [(Some(own), "--state-directory"), (of_users, "RUNTIME_DIRECTORY")].into_iter().find_map(
             |(path, setting)| {

@@ -1,15 +1,13 @@
 //! Formats the responses of `GET /apps` and `GET /apps/NAME` for `balancer status`.
 
-use balancer::problems::printable;
+use balancer::printable;
 use serde_json::Value;
 
 pub(super) fn format(report: &Value) -> String {
     let problems: String = items(&report["server_problems"]).map(|problem| text(problem) + "\n").collect();
-    // A balancer of an earlier release may still be running. Its `problems` lack failed operations and changed sections.
-    let has_list = report["server_problems"].is_array();
     match report["apps"].as_array() {
         Some(apps) if apps.is_empty() => "the balancer has no [app.NAME] sections\n".to_owned() + &problems,
-        Some(apps) => overview(apps, has_list) + &problems,
+        Some(apps) => overview(apps) + &problems,
         None => {
             let versions = items(&report["versions"])
                 .map(|version| ["version", "state", "directory", "runs"].map(|key| text(&version[key])));
@@ -17,7 +15,7 @@ pub(super) fn format(report: &Value) -> String {
                 ["hostname", "version", "state", "at", "requests", "trouble"].map(|key| text(&replica[key]))
             });
             [
-                overview(std::slice::from_ref(report), has_list) + &problems,
+                overview(std::slice::from_ref(report)) + &problems,
                 table(["VERSION", "STATE", "DIRECTORY", "RUNS"], versions),
                 table(["REPLICA", "VERSION", "STATE", "ADDRESS", "REQUESTS", "LAST PROBLEM"], replicas),
             ]
@@ -26,7 +24,7 @@ pub(super) fn format(report: &Value) -> String {
     }
 }
 
-fn overview(apps: &[Value], has_list: bool) -> String {
+fn overview(apps: &[Value]) -> String {
     let rows = apps.iter().map(|app| {
         let path = app["path"].as_str().unwrap_or_default().trim_end_matches('/');
         let routes: Vec<String> = items(&app["hosts"]).map(|host| text(host) + path).collect();
@@ -55,10 +53,7 @@ fn overview(apps: &[Value], has_list: bool) -> String {
                 format!("version {} is a canary with {percent}% of the traffic", canary["version"])
             }),
             app["operation"].as_str().map(|operation| format!("`{operation}` is in progress")),
-            app["last_failure"].as_str().filter(|_| !has_list).map(printable),
             (app["maintenance"] == true).then(|| "maintenance mode is on".to_owned()),
-            (app["changed"] == true && !has_list)
-                .then(|| "the configuration differs from the active version".to_owned()),
         ];
         all.extend(
             notes

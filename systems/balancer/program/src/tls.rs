@@ -2,7 +2,7 @@
 
 use super::acme::Plan;
 use super::options::{DriverName, Section, Serve};
-use balancer::config::ReplicaTrust;
+use balancer::ReplicaTrust;
 use cli::options;
 use cli::options::values;
 use cli::process::logs::{self, Level};
@@ -193,7 +193,7 @@ _ => Err(r#"a URL cannot have a path; to put one such as /v1 before each request
 }
 
 fn bare_address(text: &str) -> Result<Address, String> {
-    match balancer::message::parse_address(text) {
+    match balancer::parse_address(text) {
         Address::Unix(path) if (1..=SOCKET_PATH_MAX).contains(&path.len()) => Ok(Address::Unix(path)),
         Address::Unix(_) => Err(format!("the path of a Unix socket has 1 to {SOCKET_PATH_MAX} bytes")),
         _ if text.starts_with('$') && !text.contains(['{', ':']) => {

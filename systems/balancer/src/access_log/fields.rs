@@ -1,17 +1,7 @@
 //! The operator's choice of the fields and the requests in the access log.
 
 use std::str::FromStr;
-use std::sync::Arc;
 use wire::http::check_field;
-
-/// The fields and the filter of the access log, if they are not the default.
-#[derive(Clone, Debug, Default)]
-pub struct LogSelection {
-    /// The fields of each line, in order.
-    pub fields: Option<Arc<[LogField]>>,
-    /// Only requests with a status in one of these inclusive ranges are logged, and those that got no response.
-    pub statuses: Option<Vec<(u16, u16)>>,
-}
 
 /// A field of a log line, such as `status` or `header:Referer`.
 #[derive(Clone, Debug)]

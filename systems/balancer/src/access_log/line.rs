@@ -2,6 +2,7 @@
 
 use super::fields::{LogField, Source};
 use super::{AccessLogFormat, Entry};
+use core::fmt::NumBuffer;
 use machine::{Instant, Now};
 use std::ops::Range;
 use wire::http::{RequestHead, date, timestamp};
@@ -246,7 +247,7 @@ impl Line<'_> {
     }
 
     fn number(&mut self, number: u64) {
-        self.raw(itoa::Buffer::new().format(number));
+        self.raw(number.format_into(&mut NumBuffer::new()));
     }
 
     fn status(&mut self, status: u16) {

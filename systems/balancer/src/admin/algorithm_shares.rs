@@ -46,8 +46,11 @@ impl AlgorithmShares {
 fn compute(names: &[&str]) -> Value {
     let shares = |algorithm: Algorithm| -> Vec<f64> {
         let mut owners = KeyOwners::new(algorithm);
-        let room =
-            if matches!(algorithm, Algorithm::Slots512(_)) { hash_ring::REPLICAS_MAX } else { names.len() };
+        let room = if matches!(algorithm, Algorithm::Slots512(_)) {
+            hash_ring::RING_REPLICAS_MAX
+        } else {
+            names.len()
+        };
         (0..).zip(names).take(room).for_each(|(index, name)| owners.join(name, ReplicaIndex(index)));
         owners.shares().into_iter().map(round).collect()
     };

@@ -110,7 +110,7 @@ pub(super) fn report(
                 "hostname": replica.name,
                 "version": pool.number(),
                 "state": replica.status(),
-                "at": replica.reached_at().filter(|_| pool.settings.role == Role::Replicas).map(|address| address.to_string()),
+                "at": replica.reached_at().filter(|_| pool.config.role == Role::Replicas).map(|address| address.to_string()),
                 "since_s": now.since(replica.since).as_secs(),
                 "trouble": replica.problem().as_deref().map(|why| caller.visible_part(why)),
                 "requests": totals.count(&metrics::responses_of(&labels, &replica.name)),
@@ -123,8 +123,8 @@ pub(super) fn report(
         "path": if route.path.is_empty() { "/" } else { &route.path },
         "strip_path": route.strips_path,
         "static": history.active.code.is_static(),
-        "maintenance": app.configured.settings.rules.maintenance.is_some(),
-        "redirects_only": app.configured.settings.rules.redirect_all_of(route),
+        "maintenance": app.configured.config.rules.maintenance.is_some(),
+        "redirects_only": app.configured.config.rules.redirect_all_of(route),
         "has_replicas": !app.configured.lacks_replicas(),
         "runs_nothing": app.configured.runs_nothing(),
         "internal": route.is_internal,
@@ -151,7 +151,7 @@ pub(super) fn report(
 /// Lists the versions that are running or that a rollback can restore, newest first.
 fn versions(controller: &Controller, app: &App, caller: &Caller) -> Vec<Value> {
     let running = app.pools.iter().filter_map(|id| {
-        let pool = Some(&controller.pools[id]).filter(|pool| pool.settings.role == Role::Replicas)?;
+        let pool = Some(&controller.pools[id]).filter(|pool| pool.config.role == Role::Replicas)?;
         let state = match *id {
             id if id == app.active => "active",
             id if Some(id) == app.canary => "canary",

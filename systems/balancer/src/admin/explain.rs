@@ -2,7 +2,7 @@
 
 use super::reports::line;
 use crate::balancing::{ChoiceReason, CoreView, Key};
-use crate::config::{KeyFrom, Settings};
+use crate::config::{Config, KeyFrom};
 use crate::replica_id::ReplicaIndex;
 use crate::rules::Affinity;
 use machine::Rng;
@@ -26,10 +26,10 @@ struct Candidate {
 
 /// Returns the JSON response of `/explain` for the key `text`: the candidate replicas in order of preference, the chosen
 /// replica, and the reason for the choice.
-pub(super) fn explain(settings: &Settings, view: &mut CoreView, text: &str, rng: &mut Rng) -> String {
-    let affinity = Affinity::parse(text).filter(|_| settings.rules.cookie.is_some());
+pub(super) fn explain(config: &Config, view: &mut CoreView, text: &str, rng: &mut Rng) -> String {
+    let affinity = Affinity::parse(text).filter(|_| config.rules.cookie.is_some());
     let pinned = affinity.and_then(|affinity| affinity.replica_in(view));
-    let key = match settings.config.key {
+    let key = match config.balancing.key {
         KeyFrom::RequestId => Key::of_typed(text),
         KeyFrom::Path => Key::of_path(text),
         KeyFrom::Header(_) | KeyFrom::ClientIp => Key::of_text(text.as_bytes()),

@@ -64,7 +64,7 @@ pub(super) fn replicas(
     now: Instant,
 ) -> String {
     let registry = &pool.registry;
-    let config = &pool.settings.config;
+    let config = &pool.config;
     let totals = metrics::Totals::new(cores);
     let shares = shares(pool, view, cores);
     let mut entries: Vec<Value> = shares.iter().map(|share| json!(share)).collect();
@@ -86,10 +86,10 @@ pub(super) fn replicas(
         "replicas": entries,
         // The page needs this flag, because the balancer does not start static replicas: `/add` takes their addresses, and there is no
         // process to kill.
-        "static": matches!(config.driver, Driver::Static(_)),
-        "ring": algorithm_shares::name(config.algorithm, entries.len()),
-        "key": match &config.key {
-            _ if pool.settings.rules.cookie.is_some() => "a cookie".to_owned(),
+        "static": matches!(config.replicas.driver, Driver::Static(_)),
+        "ring": algorithm_shares::name(config.balancing.algorithm, entries.len()),
+        "key": match &config.balancing.key {
+            _ if pool.config.rules.cookie.is_some() => "a cookie".to_owned(),
             KeyFrom::RequestId => "a random request id".to_owned(),
             KeyFrom::Path => "the path".to_owned(),
             KeyFrom::Header(name) => format!("the header {name}"),
@@ -110,7 +110,7 @@ pub(super) fn replicas(
     if pool.app.is_empty() {
         report["statuses"] = json!(totals.statuses_of(""));
         report["restarts"] = json!(registry.restarts);
-        report["maintenance"] = json!(pool.settings.rules.maintenance.is_some());
+        report["maintenance"] = json!(pool.config.rules.maintenance.is_some());
     }
     line(&report)
 }

@@ -27,7 +27,7 @@ impl Load {
     /// Returns the number of requests in flight or queued. Queued requests are included so that a burst of requests is distributed by key,
     /// and not by how fast each replica responds.
     #[must_use]
-    pub fn total(&self) -> u32 {
+    pub(crate) fn total(&self) -> u32 {
         self.in_flight + self.waiting
     }
 

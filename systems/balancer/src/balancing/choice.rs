@@ -10,7 +10,7 @@ use machine::Rng;
 
 /// The maximum number of keys that are tried for one request: the request's key, and then rehashed keys (jumps). If the owners
 /// of all these keys are at their load bound, the least loaded replica is chosen.
-pub const JUMPS_MAX: u32 = 16;
+pub(crate) const JUMPS_MAX: u32 = 16;
 
 /// Why a replica was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

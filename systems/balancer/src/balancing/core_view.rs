@@ -10,9 +10,10 @@ use super::key::Key;
 use super::key_owners::KeyOwners;
 use super::replica_view::{ReplicaView, Rotation};
 use super::shared::{Limits, SharedPool, Waiter};
-use crate::config::{KeyFrom, Settings};
+use crate::config::{Config, KeyFrom};
+use crate::message::Endpoint;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
-use machine::{Address, CoreId, Instant, Rng, ShardInfo, Tls};
+use machine::{CoreId, Instant, Rng, ShardInfo, Tls};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -40,8 +41,6 @@ pub struct CoreView {
     pub(crate) shared: Arc<SharedPool>,
     changes: u64,
     limits: Limits,
-    /// This core, if it counts alone and so has only a portion of the limits. See [`Settings::shares_counts`].
-    pub(crate) alone: Option<ShardInfo>,
     factor: u32,
     avoids_busy: bool,
     slow_start: Duration,
@@ -49,31 +48,27 @@ pub struct CoreView {
     is_expecting: bool,
 }
 
-fn limits(settings: &Settings, alone: Option<ShardInfo>) -> Limits {
-    let (core, cores) = alone.map_or((0, 1), |shard| (u32::from(shard.core.0), u32::from(shard.cores)));
-    let portion = |max: u32| max / cores + u32::from(core < max % cores);
-    Limits { in_flight: portion(settings.config.replica_max), stalled: portion(settings.stalled_max) }
+fn limits(config: &Config) -> Limits {
+    Limits { in_flight: config.balancing.replica_max, stalled: config.balancing.stalled_max }
 }
 
 /// Whether any replica may get any request, so that a busy replica can be avoided.
-fn may_avoid_busy(settings: &Settings) -> bool {
-    settings.config.key == KeyFrom::RequestId
-        && settings.config.load_factor > 0
-        && settings.rules.cookie.is_none()
+fn may_avoid_busy(config: &Config) -> bool {
+    config.balancing.key == KeyFrom::RequestId
+        && config.balancing.load_factor > 0
+        && config.rules.cookie.is_none()
 }
 
 impl CoreView {
-    pub(crate) fn new(settings: &Settings, alone: Option<ShardInfo>) -> Self {
-        let config = &settings.config;
+    pub(crate) fn new(config: &Config) -> Self {
         Self {
-            owners: KeyOwners::new(config.algorithm),
+            owners: KeyOwners::new(config.balancing.algorithm),
             replicas: Vec::new(),
             shared: Arc::default(),
             changes: 0,
-            limits: limits(settings, alone),
-            alone,
-            factor: config.load_factor,
-            avoids_busy: may_avoid_busy(settings),
+            limits: limits(config),
+            factor: config.balancing.load_factor,
+            avoids_busy: may_avoid_busy(config),
             slow_start: config.timeouts.slow_start,
             is_expecting: true,
         }
@@ -89,14 +84,13 @@ impl CoreView {
         self.is_expecting
     }
 
-    pub(crate) fn reload(&mut self, settings: &Settings) {
-        let config = &settings.config;
-        self.limits = limits(settings, self.alone);
-        (self.factor, self.slow_start) = (config.load_factor, config.timeouts.slow_start);
-        self.avoids_busy = may_avoid_busy(settings);
-        if config.algorithm != self.owners.algorithm() {
+    pub(crate) fn reload(&mut self, config: &Config) {
+        self.limits = limits(config);
+        (self.factor, self.slow_start) = (config.balancing.load_factor, config.timeouts.slow_start);
+        self.avoids_busy = may_avoid_busy(config);
+        if config.balancing.algorithm != self.owners.algorithm() {
             let members: Vec<ReplicaIndex> = self.owners.members().collect();
-            self.owners = KeyOwners::new(config.algorithm);
+            self.owners = KeyOwners::new(config.balancing.algorithm);
             for index in members {
                 if let Some(replica) = self.replicas.get(index.as_usize()).and_then(Option::as_ref) {
                     self.owners.join(&replica.name, index);
@@ -123,7 +117,7 @@ impl CoreView {
         &mut self,
         instance: ReplicaInstance,
         name: &str,
-        (address, tls, is_http2): (Address, Option<Tls>, bool),
+        Endpoint { address, server_name, is_http2 }: Endpoint,
         is_warm: bool,
         shard: ShardInfo,
         now: Instant,
@@ -139,7 +133,7 @@ impl CoreView {
             name: name.into(),
             address_text: address.to_string().into(),
             address,
-            tls,
+            tls: server_name.map(|server_name| Tls { server_name }),
             is_http2,
             rotation: Rotation::In,
             leaving_since: None,

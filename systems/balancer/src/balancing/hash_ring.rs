@@ -14,11 +14,11 @@ use crate::replica_id::ReplicaIndex;
 use sha2::{Digest as _, Sha256};
 
 /// The number of slots in the ring.
-pub const SLOTS: usize = 512;
+pub(crate) const SLOTS: usize = 512;
 /// The number of virtual servers per replica. They are numbered from 1.
-pub const VIRTUAL_SERVERS: u64 = 9;
+pub(crate) const VIRTUAL_SERVERS: u64 = 9;
 /// The maximum number of replicas that fit in the ring.
-pub const REPLICAS_MAX: usize = SLOTS / VIRTUAL_SERVERS as usize;
+pub const RING_REPLICAS_MAX: usize = SLOTS / VIRTUAL_SERVERS as usize;
 
 /// The pair of hash functions for requests and virtual servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -99,7 +99,7 @@ impl HashRing {
     /// Assigns a replica the smallest free server number and nine slots. If the ring is full, returns false and changes nothing.
     pub fn join(&mut self, replica: ReplicaIndex) -> bool {
         let free = self.numbers.iter().position(Option::is_none).unwrap_or(self.numbers.len());
-        if free >= REPLICAS_MAX {
+        if free >= RING_REPLICAS_MAX {
             return false;
         }
         if free == self.numbers.len() {

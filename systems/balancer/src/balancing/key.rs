@@ -9,9 +9,9 @@ use state::hash::hash64;
 use wire::http::decode;
 
 /// The smallest request id. A request id is the six-digit form of a key, which the 512-slot hash ring (`--ring slots512`) uses.
-pub const ID_FIRST: u32 = 100_000;
+pub(crate) const ID_FIRST: u32 = 100_000;
 /// The number of six-digit request ids.
-pub const IDS: u32 = 900_000;
+pub(crate) const IDS: u32 = 900_000;
 
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -32,7 +32,7 @@ impl Key {
 
     /// Returns the key of a path after percent-decoding, so that `/caf%C3%A9` and `/café` have the same key.
     #[must_use]
-    pub fn of_path(path: &str) -> Self {
+    pub(crate) fn of_path(path: &str) -> Self {
         Self::of_text(&decode(path).unwrap_or(path.as_bytes().into()))
     }
 
@@ -50,7 +50,7 @@ impl Key {
 
     /// Returns the key of a request id if `text` is a six-digit number, and otherwise the key of the text.
     #[must_use]
-    pub fn of_typed(text: &str) -> Self {
+    pub(crate) fn of_typed(text: &str) -> Self {
         match text.parse::<u32>() {
             Ok(id) if (ID_FIRST..ID_FIRST + IDS).contains(&id) => Self::of_id(id),
             Ok(_) | Err(_) => Self::of_text(text.as_bytes()),
@@ -64,7 +64,7 @@ impl Key {
 
     /// Returns the key after `jumps` random jumps. Zero jumps leave it unchanged.
     #[must_use]
-    pub fn jump(self, jumps: u32) -> Self {
+    pub(crate) fn jump(self, jumps: u32) -> Self {
         if jumps == 0 {
             return self;
         }

@@ -13,7 +13,7 @@ use state::hash::hash64;
 
 /// [`Algorithm::Auto`] uses rendezvous hashing for up to this many members, and Maglev hashing for more. Rendezvous hashing
 /// scans all members, but up to this number the scan costs less than one cache miss in Maglev's lookup table.
-pub const MEMBERS_MAX: usize = 64;
+pub(crate) const MEMBERS_MAX: usize = 64;
 
 /// The algorithm that assigns keys to replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -103,7 +103,7 @@ impl KeyOwners {
 
     /// Returns the member at `position` in join order.
     #[must_use]
-    pub fn member(&self, position: usize) -> Option<ReplicaIndex> {
+    pub(crate) fn member(&self, position: usize) -> Option<ReplicaIndex> {
         self.members.get(position).map(|member| member.1)
     }
 

@@ -1,6 +1,6 @@
 //! The settings for the requests of an application or a route, apart from those for forwarding.
 
-use super::Settings;
+use super::Config;
 use crate::routes::{Access, Matcher, Template};
 use crate::rules::HeaderRule;
 use std::sync::Arc;
@@ -83,7 +83,7 @@ pub struct InnerRoute {
     /// Whether the route itself sets `fallback`.
     pub names_fallback: bool,
     /// The complete settings for those requests. Their access rules are only those that the route itself sets.
-    pub settings: Arc<Settings>,
+    pub config: Arc<Config>,
 }
 
 /// A change to the path of a request.

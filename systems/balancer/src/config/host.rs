@@ -25,13 +25,11 @@ pub trait Host: Debug + Send + Sync {
     fn output(&self, app: &str, query: &OutputQuery) -> Output;
 
     /// Creates a file without a name, for the body of a request or a response.
-    #[doc(hidden)]
     fn temporary_file(&self) -> io::Result<File> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Fails if the file system of a temporary file cannot spare more space for responses, which already take `_used` bytes.
-    #[doc(hidden)]
     fn check_response_space(&self, _file: &File, _used: u64) -> io::Result<()> {
         Ok(())
     }
@@ -39,7 +37,6 @@ pub trait Host: Debug + Send + Sync {
 
 /// One run of a replica's process or container.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Run {
     /// The run's number, which is unique across all applications.
     pub id: u32,
@@ -52,7 +49,6 @@ pub struct Run {
     /// Whether the process was taken over in a hot upgrade. If so, its files exist already.
     pub is_adopted: bool,
     /// The user of a process that listens on a Unix socket, if it is not the balancer's.
-    #[doc(hidden)]
     pub socket_user: Option<Box<str>>,
 }
 
@@ -80,7 +76,6 @@ impl Run {
 
 /// Selects lines of output.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct OutputQuery {
     /// The maximum number of lines.
     pub lines: usize,
@@ -95,7 +90,6 @@ pub struct OutputQuery {
 
 /// The result of an [`OutputQuery`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Output {
     /// The lines, oldest first.
     pub lines: Vec<OutputLine>,
@@ -106,7 +100,6 @@ pub struct Output {
 
 /// A line that a replica has printed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct OutputLine {
     /// When the line was read, in Unix milliseconds.
     pub time_ms: u64,

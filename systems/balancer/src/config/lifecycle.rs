@@ -4,11 +4,10 @@ use std::time::Duration;
 
 /// The longest time for which a shutdown or a `stop-first` deploy keeps visitors out while requests finish. Together with the default
 /// stop timeout of a replica, it stays below 15 s.
-#[doc(hidden)]
 pub const LAST_DRAIN: Duration = Duration::from_secs(8);
 
 /// A program and its arguments.
-pub type Words = Vec<Box<str>>;
+pub(crate) type Words = Vec<Box<str>>;
 
 /// The commands that run besides an application's replicas, and their user.
 #[derive(Clone, Debug, Default)]

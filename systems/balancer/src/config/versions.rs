@@ -6,8 +6,8 @@
 //!
 //! These types are stored on disk and passed on in hot upgrades, so their field names must not change.
 
-use super::{Docker, Driver, HealthCheck, Settings, Words};
-use crate::message::{Message, parse_address};
+use super::{Config, Docker, Driver, HealthCheck, Words, parse_address};
+use crate::message::Message;
 use crate::routing::Route;
 use machine::WallTime;
 use serde::{Deserialize, Serialize};
@@ -22,14 +22,13 @@ pub(crate) const WHOLE_SHARE: u32 = 10_000;
 
 /// One application, as the configuration describes it now.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Application {
     /// A unique name of letters, digits, `-` and `_`.
     pub name: Box<str>,
     /// The requests that the application receives.
     pub route: Route,
-    /// The application's settings. Server-wide settings, such as listen addresses, are ignored here.
-    pub settings: Arc<Settings>,
+    /// The application's configuration. Its server-wide fields are ignored.
+    pub config: Arc<Config>,
     /// The ID to which the name of the Docker image refers, if it is known.
     pub image_id: Option<Box<str>>,
     /// If a deploy with these settings is impossible, the reason, such as a missing directory.
@@ -42,27 +41,19 @@ pub struct Application {
 impl Application {
     /// Creates an application without saved versions.
     #[must_use]
-    pub fn new(name: &str, route: Route, settings: Settings) -> Self {
-        Self {
-            name: name.into(),
-            route,
-            settings: settings.into(),
-            image_id: None,
-            problem: None,
-            saved: None,
-        }
+    pub fn new(name: &str, route: Route, config: Config) -> Self {
+        Self { name: name.into(), route, config: config.into(), image_id: None, problem: None, saved: None }
     }
 
     pub(crate) fn lacks_replicas(&self) -> bool {
-        self.settings.lacks_replicas(&self.route)
+        self.config.lacks_replicas(&self.route)
     }
 
     /// Whether the application has neither replicas nor other processes, as one that only redirects or serves files.
-    #[doc(hidden)]
     #[must_use]
     pub fn runs_nothing(&self) -> bool {
-        let lifecycle = &self.settings.lifecycle;
-        self.settings.rules.redirect_all_of(&self.route)
+        let lifecycle = &self.config.lifecycle;
+        self.config.rules.redirect_all_of(&self.route)
             || (self.lacks_replicas() && lifecycle.workers.is_empty() && lifecycle.release_command.is_none())
     }
 }
@@ -194,7 +185,7 @@ impl History {
 
 impl Version {
     pub(crate) fn new(number: u32, app: &Application, now: WallTime) -> Self {
-        let health_check = app.settings.config.health.check.clone();
+        let health_check = app.config.health.check.clone();
         Self {
             number,
             created_at: now.millis() / 1000,
@@ -224,7 +215,7 @@ impl Version {
 
     /// Whether the configured code or health check differs from this version's.
     pub(crate) fn differs_from(&self, app: &Application) -> bool {
-        self.code != Code::of(app) || self.health_check != app.settings.config.health.check
+        self.code != Code::of(app) || self.health_check != app.config.health.check
     }
 
     /// Updates this version with the configured health check and the addresses of externally managed replicas, because these can change
@@ -239,32 +230,32 @@ impl Version {
                 && code.has_http2 == self.code.has_http2)
         {
             self.code = code;
-            self.health_check = app.settings.config.health.check.clone();
+            self.health_check = app.config.health.check.clone();
         }
     }
 
     /// Returns a copy of `current`, overwritten with the settings that this version has recorded.
-    pub(crate) fn applied_to(&self, current: &Settings) -> Settings {
-        let mut settings = current.clone();
-        settings.config.driver = self.code.driver(&current.config.driver);
-        settings.config.health.check = self.health_check.clone();
-        settings.replica_directory = self.code.directory.clone();
-        settings.replica_variables = self.code.variables.clone();
-        settings.replica_tls = self.code.has_tls;
-        settings.replica_http2 = self.code.has_http2;
-        settings.lifecycle.user.clone_from(&self.code.user);
+    pub(crate) fn applied_to(&self, current: &Config) -> Config {
+        let mut config = current.clone();
+        config.replicas.driver = self.code.driver(&current.replicas.driver);
+        config.health.check = self.health_check.clone();
+        config.replicas.directory = self.code.directory.clone();
+        config.replicas.variables = self.code.variables.clone();
+        config.replicas.has_tls = self.code.has_tls;
+        config.replicas.has_http2 = self.code.has_http2;
+        config.lifecycle.user.clone_from(&self.code.user);
         if let Some((directory, user)) = current.lifecycle.user_sockets.as_ref().zip(self.code.user.as_ref())
         {
-            settings.socket_directory = Some(format!("{directory}/{user}").into());
+            config.replicas.socket_directory = Some(format!("{directory}/{user}").into());
         }
-        settings
+        config
     }
 }
 
 impl Code {
     fn of(app: &Application) -> Self {
-        let settings = &app.settings;
-        let source = match settings.config.driver.clone() {
+        let config = &app.config;
+        let source = match config.replicas.driver.clone() {
             Driver::Process { command, ports } => Source::Process { command, ports },
             Driver::Docker(docker) => Source::Container { docker, image_id: app.image_id.clone() },
             Driver::Static(addresses) => {
@@ -273,12 +264,12 @@ impl Code {
         };
         Self {
             source,
-            directory: settings.replica_directory.clone(),
-            variables: settings.replica_variables.clone(),
-            has_tls: settings.replica_tls,
-            has_http2: settings.replica_http2,
-            user: settings.lifecycle.user.clone(),
-            workers: settings.lifecycle.workers.clone(),
+            directory: config.replicas.directory.clone(),
+            variables: config.replicas.variables.clone(),
+            has_tls: config.replicas.has_tls,
+            has_http2: config.replicas.has_http2,
+            user: config.lifecycle.user.clone(),
+            workers: config.lifecycle.workers.clone(),
         }
     }
 

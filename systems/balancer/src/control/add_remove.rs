@@ -8,7 +8,7 @@ use machine::{Rng, WallTime};
 use serde_json::Value;
 
 /// The maximum size of a request body in bytes. It allows a thousand names of 64 bytes each.
-pub const BODY_MAX: usize = 64 * 1024;
+pub(crate) const BODY_MAX: usize = 64 * 1024;
 
 /// The maximum number of replicas. Each replica may be a process, and starting more processes than this at once would
 /// overwhelm the machine.
@@ -48,7 +48,7 @@ pub fn is_json_type(content_type: Option<&[u8]>) -> bool {
 /// # Errors
 /// Returns `Payload is empty` if the JSON content type or the body is missing. Any other error describes the invalid
 /// part of the body.
-pub fn parse(is_json: bool, body: &[u8]) -> Result<ReplicaSelection, ControlError> {
+pub fn parse_selection(is_json: bool, body: &[u8]) -> Result<ReplicaSelection, ControlError> {
     if !is_json || body.trim_ascii().is_empty() {
         return refuse("Payload is empty");
     }
@@ -131,7 +131,7 @@ pub(crate) fn check_room(added: usize, present: usize) -> Result<(), ControlErro
 ///
 /// # Errors
 /// Returns the error of the first check that fails.
-pub fn add(
+pub fn names_to_add(
     selection: ReplicaSelection,
     present: &[&str],
     slots_left: Option<usize>,
@@ -159,7 +159,7 @@ pub fn add(
 ///
 /// # Errors
 /// Returns the error of the first check that fails.
-pub fn remove(
+pub fn names_to_remove(
     selection: ReplicaSelection,
     present: &[&str],
     rng: &mut Rng,

@@ -6,7 +6,7 @@
 //! the new process.
 
 use super::{ControlRequest, Requester, error_body};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::message::{Context, ControlAction};
 use machine::{Address, ConnId, CoreId, Dial, Input};
 use std::collections::BTreeMap;
@@ -47,24 +47,21 @@ impl Forwarding {
         self.authorizations.clear();
     }
 
-    /// Returns the `Authorization` header for a forwarded request. It has the first of `Config::tokens`, so that the request also
-    /// succeeds for a local operator who has sent no token. If `Settings::tokens` has replaced that token, the client's header is used.
-    fn take_authorization(&mut self, settings: &Settings, requester: Requester) -> Option<String> {
+    /// Returns the `Authorization` header for a forwarded request. It has the balancer's first token, so that the request also
+    /// succeeds for a local operator who has sent none. If this process has no token, the client's header is used.
+    fn take_authorization(&mut self, config: &Config, requester: Requester) -> Option<String> {
         let of_client = self.authorizations.remove(&(requester.core, requester.conn));
-        let own =
-            settings.config.tokens.first().filter(|own| settings.effective_tokens().know(own.as_bytes()));
-        own.map(|token| format!("Bearer {token}")).or(of_client)
+        config.admin.operator_tokens.first().map(|token| format!("Bearer {token}")).or(of_client)
     }
 
     pub(crate) fn send(
         &mut self,
-        settings: &Settings,
+        config: &Config,
         app: &str,
         request: &ControlRequest,
         cx: &mut impl Context,
     ) {
-        let config = &settings.config;
-        let authorization = self.take_authorization(settings, request.requester);
+        let authorization = self.take_authorization(config, request.requester);
         if self.admin_requires_tls {
             return request.requester.respond(
                 307,
@@ -89,7 +86,7 @@ impl Forwarding {
             Err(error) => return request.requester.respond(502, error_body(&error.to_string()), cx),
         };
         let by = cx.now() + config.timeouts.connect;
-        let conn = cx.dial(Dial { to: reachable(&config.admin), from: None, tls: None, by });
+        let conn = cx.dial(Dial { to: reachable(&config.admin.address), from: None, tls: None, by });
         cx.write(conn, &bytes);
         self.by_conn.insert(conn, (request.requester, ResponseDecoder::new(RESPONSE_MAX)));
     }

@@ -7,19 +7,19 @@
 use machine::{Rng, WallTime};
 
 /// The maximum length of a name in bytes. It equals the limit for a host name label (RFC 1123 section 2.1).
-pub const NAME_MAX: usize = 63;
+pub(crate) const NAME_MAX: usize = 63;
 
 /// An error message quotes at most this many characters of a rejected name.
-pub const SHOWN_MAX: usize = 80;
+pub(crate) const SHOWN_MAX: usize = 80;
 
 /// Returns the name of an initial replica. `number` counts from 1.
 #[must_use]
-pub fn initial(number: usize) -> String {
+pub(crate) fn initial(number: usize) -> String {
     format!("Server-{number}")
 }
 
 /// A name for a replica that was added without one.
-pub fn generate(wall: WallTime, rng: &mut Rng) -> String {
+pub(crate) fn generate(wall: WallTime, rng: &mut Rng) -> String {
     format!("Server-{:03}-{:03}", rng.below(1000), wall.millis() % 1000)
 }
 

@@ -13,7 +13,7 @@ const HOST_MAX: usize = 253;
 ///
 /// # Errors
 /// Returns the error of the first check that fails.
-pub fn add_addresses(
+pub(crate) fn add_addresses(
     selection: &ReplicaSelection,
     present: &[&str],
     slots_left: Option<usize>,
@@ -30,7 +30,7 @@ pub fn add_addresses(
 ///
 /// # Errors
 /// Returns a message that describes why the address is invalid.
-pub fn parse_replica_address(text: &str) -> Result<Address, String> {
+pub(crate) fn parse_replica_address(text: &str) -> Result<Address, String> {
     let shown = || text.chars().take(HOST_MAX).flat_map(char::escape_debug).collect::<String>();
     if text.contains("://") {
         return Err(format!("`{}` is a URL: write only HOST:PORT", shown()));

@@ -4,7 +4,7 @@
 use super::host_calls::Save;
 use super::operation::Operation;
 use super::{Controller, Phase, Pool, log};
-use crate::config::{Application, History, Role, Settings, Version};
+use crate::config::{Application, Config, History, Role, Version};
 use crate::message::{Context, Message, PoolChange};
 use crate::metrics;
 use crate::replica_id::PoolId;
@@ -75,16 +75,16 @@ impl App {
         self.operation.as_mut().expect("an operation is in progress")
     }
 
-    pub(super) fn settings_of(&self, version: &Version) -> Settings {
-        let mut settings = version.applied_to(&self.configured.settings);
-        if let Some(scale) = self.history.scale.filter(|scale| scale.configured == settings.config.replicas) {
-            settings.config.replicas = scale.replicas;
+    pub(super) fn config_of(&self, version: &Version) -> Config {
+        let mut config = version.applied_to(&self.configured.config);
+        if let Some(scale) = self.history.scale.filter(|scale| scale.configured == config.replicas.count) {
+            config.replicas.count = scale.replicas;
         }
-        settings.is_incomplete = version.is_incomplete;
+        config.is_incomplete = version.is_incomplete;
         if version.is_incomplete || version.code.lacks_replicas() {
-            settings.config.replicas = 0;
+            config.replicas.count = 0;
         }
-        settings
+        config
     }
 
     /// Whether the configuration differs from both the active version and the canary.
@@ -125,7 +125,7 @@ impl Controller {
     /// also adopts its configured health check and the addresses of externally managed replicas. The reload that precedes a deploy passes
     /// false, because it must leave every active version unchanged.
     pub(super) fn update_applications(&mut self, is_plain: bool, cx: &mut impl Context) {
-        let Some(applications) = self.settings.applications.clone() else { return };
+        let Some(applications) = self.config.applications.clone() else { return };
         self.retire(PoolId::DEFAULT, cx.now());
         let mut removed: BTreeSet<Box<str>> = self.apps.keys().cloned().collect();
         for configured in applications.iter() {
@@ -142,17 +142,17 @@ impl Controller {
                     "the application is not started: {problem}; it starts as soon as this is corrected, \
                      except that a change to the balancer's environment needs a restart"
                 );
-                log(self.settings.config.warn, name, &message);
+                log(self.config.logs.warn, name, &message);
                 app.last_failure = Some(message);
             } else if is_plain && app.operation.is_none() {
                 if !app.history.has_deploys() {
                     app.history.active.follow(configured);
                 }
                 if let Some(message) = app.held_back() {
-                    log(self.settings.config.warn, "", &message);
+                    log(self.config.logs.warn, "", &message);
                 }
             }
-            let replicas = configured.settings.config.replicas;
+            let replicas = configured.config.replicas.count;
             if app.operation.is_none()
                 && !configured.runs_nothing()
                 && app.history.scale.take_if(|scale| scale.configured != replicas).is_some()
@@ -171,24 +171,20 @@ impl Controller {
             for id in self.apps.remove(&name).map(|app| app.pools).unwrap_or_default() {
                 self.retire(id, cx.now());
             }
-            log(self.settings.config.inform, &name, "the application was removed");
+            log(self.config.logs.inform, &name, "the application was removed");
         }
     }
 
     /// Takes the applications whose directories, env files or users have appeared, and starts those that were waiting for them.
     pub(super) fn on_applications_repaired(&mut self, repaired: &[Application], cx: &mut impl Context) {
-        if let Some(all) = &mut self.settings.applications
+        if let Some(all) = &mut self.config.applications
             && !repaired.is_empty()
             && self.phase == Phase::Running
         {
             let by_name: BTreeMap<_, _> = repaired.iter().map(|app| (&app.name, app)).collect();
             *all = all.iter().map(|old| by_name.get(&old.name).copied().unwrap_or(old).clone()).collect();
             for app in repaired {
-                log(
-                    self.settings.config.inform,
-                    &app.name,
-                    "the directory, env file and user are usable now",
-                );
+                log(self.config.logs.inform, &app.name, "the directory, env file and user are usable now");
             }
             self.update_applications(false, cx);
         }
@@ -241,28 +237,28 @@ impl Controller {
     /// Returns the pool of a version. If the version already has a pool that is not being retired, that pool's settings are
     /// updated. Otherwise a new pool is opened.
     fn provide_pool(&mut self, app: &mut App, version: Version, cx: &mut impl Context) -> PoolId {
-        let mut settings = app.settings_of(&version);
-        settings.is_held = app.hold.is_some();
-        if settings.is_held {
-            settings.config.replicas = 0;
+        let mut config = app.config_of(&version);
+        config.is_held = app.hold.is_some();
+        if config.is_held {
+            config.replicas.count = 0;
         }
         let is_usable = |pool: &Pool| {
             pool.number() == version.number
-                && pool.settings.role == Role::Replicas
+                && pool.config.role == Role::Replicas
                 && !pool.registry.is_retiring()
         };
         if let Some(&id) = app.pools.iter().find(|id| is_usable(&self.pools[id]))
             && let Some(pool) = self.pool_mut(id)
         {
-            pool.registry.is_held = settings.is_held;
-            if pool.registry.wanted() != settings.config.replicas {
-                pool.registry.scale(settings.config.replicas, cx.now());
+            pool.registry.is_held = config.is_held;
+            if pool.registry.wanted() != config.replicas.count {
+                pool.registry.scale(config.replicas.count, cx.now());
             }
             pool.version = Some(version);
-            pool.reload(settings, cx.now());
+            pool.reload(config, cx.now());
             return id;
         }
-        let id = self.open_pool(&app.configured.name, Some(version), settings, &[], cx);
+        let id = self.open_pool(&app.configured.name, Some(version), config, &[], cx);
         app.pools.push(id);
         id
     }
@@ -279,7 +275,7 @@ impl Controller {
     /// omitted if there is only one application. A balancer without applications always returns its default pool.
     pub(crate) fn active_pool(&mut self, name: Option<&str>) -> Result<(PoolId, &mut Pool), Refusal> {
         let id = match (name, self.apps.first_key_value()) {
-            _ if self.settings.applications.is_none() => Some(PoolId::DEFAULT),
+            _ if self.config.applications.is_none() => Some(PoolId::DEFAULT),
             (Some(name), _) => Some(self.app(name)?.active),
             (None, first) => first.filter(|_| self.apps.len() == 1).map(|(_, app)| app.active),
         };
@@ -290,10 +286,10 @@ impl Controller {
     /// Returns a message for each configured setting that is not in effect.
     pub(crate) fn held_back(&self) -> Vec<Box<str>> {
         match self.pools.get(&PoolId::DEFAULT) {
-            Some(pool) if self.settings.applications.is_none() => pool.registry.held_back(),
+            Some(pool) if self.config.applications.is_none() => pool.registry.held_back(),
             _ => {
                 let changed = self.apps.values().filter_map(App::held_back).map(Into::into);
-                self.settings.config.needs_restart.iter().cloned().chain(changed).collect()
+                self.config.needs_restart.iter().cloned().chain(changed).collect()
             }
         }
     }
@@ -303,7 +299,7 @@ impl Controller {
         let counts = self
             .pools
             .values()
-            .filter(|pool| pool.settings.role == Role::Replicas)
+            .filter(|pool| pool.config.role == Role::Replicas)
             .map(|pool| pool.registry.counts());
         counts.fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
     }

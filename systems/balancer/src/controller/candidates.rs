@@ -17,11 +17,11 @@ pub(super) const UNAVAILABLE: &str = "The balancer is being upgraded or stopped:
 impl Controller {
     /// Takes the first step of the application's operation, which leads to the history `next`.
     pub(super) fn begin_replacing(&mut self, name: &str, next: History, cx: &mut impl Context) {
-        let inform = self.settings.config.inform;
+        let inform = self.config.logs.inform;
         let app = self.app_mut(name);
         let active = app.active;
-        if app.configured.settings.lifecycle.stops_first {
-            let drain = app.configured.settings.config.timeouts.drain;
+        if app.configured.config.lifecycle.stops_first {
+            let drain = app.configured.config.timeouts.drain;
             let wind_down = WindDown::new(Some(name), drain, inform, cx.now());
             app.operation_mut().stage = Stage::WindingDown { next, wind_down };
             self.apply_history(name, cx);
@@ -50,7 +50,7 @@ impl Controller {
         let app = &self.apps[name];
         app.pools.iter().map(|id| &self.pools[id]).all(|pool| {
             let is_static = pool.version.as_ref().is_some_and(|version| version.code.is_static());
-            pool.has_ended() || is_static || (app.hold.is_none() && pool.settings.role != Role::Release)
+            pool.has_ended() || is_static || (app.hold.is_none() && pool.config.role != Role::Release)
         })
     }
 
@@ -69,7 +69,7 @@ impl Controller {
     pub(super) fn release(&mut self, name: &str, next: History, cx: &mut impl Context) {
         let app = self.app_mut(name);
         let order = app.operation_mut().order;
-        let command = app.configured.settings.lifecycle.release_command.clone();
+        let command = app.configured.config.lifecycle.release_command.clone();
         let Some(command) = command.filter(|_| matches!(order, Order::Deploy(_))) else {
             return self.start_candidate(name, next, cx);
         };
@@ -89,25 +89,25 @@ impl Controller {
         }
         let version = new_version(self.app_mut(name).operation_mut().order, &next).clone();
         let app = &self.apps[name];
-        let mut settings = app.settings_of(&version);
-        settings.config.replicas = settings.config.replicas.max((!version.code.lacks_replicas()).into());
+        let mut config = app.config_of(&version);
+        config.replicas.count = config.replicas.count.max((!version.code.lacks_replicas()).into());
         // Some gRPC servers reset every request that is not a gRPC call. If no health check path is configured, an HTTP/2
         // candidate therefore only has to send its connection preface, whereas an HTTP/1.1 candidate must answer a request.
-        settings.checks_http2_preface = settings.replica_http2;
-        let speaks_http1 = !settings.replica_http2 && settings.handling.fastcgi.is_none();
+        config.health.awaits_http2_preface = config.replicas.has_http2;
+        let speaks_http1 = !config.replicas.has_http2 && config.handling.fastcgi.is_none();
         if version.health_check == HealthCheck::Connect && speaks_http1 {
-            settings.config.health.check = first_request(&app.configured.route);
+            config.health.check = first_request(&app.configured.route);
         }
         // Frameworks redirect a plain request to HTTPS before they run any code of the application, so a broken release would pass.
         let serves_https =
-            !self.settings.https.hosts.is_empty() || !self.settings.config.trusted_proxies.is_empty();
-        let expects_page = matches!(&settings.config.health.check,
+            !self.config.https.hosts.is_empty() || !self.config.traffic.trusted_proxies.is_empty();
+        let expects_page = matches!(&config.health.check,
             HealthCheck::Http { statuses, .. } if statuses.iter().any(|(first, _)| *first <= 200));
-        settings.checks_as_https =
-            serves_https && expects_page && settings.config.forwarded_headers.x_forwarded;
-        let patience = if version.code.is_static() { settings.config.timeouts.start } else { Duration::ZERO };
+        config.health.is_as_https =
+            serves_https && expects_page && config.traffic.forwarded_headers.x_forwarded;
+        let patience = if version.code.is_static() { config.timeouts.start } else { Duration::ZERO };
         let number = version.number;
-        let id = self.open_pool(name, Some(version), settings, &[], cx);
+        let id = self.open_pool(name, Some(version), config, &[], cx);
         let app = self.app_mut(name);
         app.pools.push(id);
         let operation = app.operation_mut();

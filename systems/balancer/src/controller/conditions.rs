@@ -19,7 +19,7 @@ impl Controller {
     }
 
     pub(super) fn inspect_if_due(&mut self, cx: &mut impl Context) {
-        for waiter in self.inspections.tick(&self.settings, &self.problems, cx) {
+        for waiter in self.inspections.tick(&self.config, &self.problems, cx) {
             self.resume(waiter, cx);
         }
     }
@@ -82,12 +82,12 @@ impl Controller {
     }
 
     fn of_certificates(&self, now: WallTime) -> Vec<Problem> {
-        let https = &self.settings.https;
+        let https = &self.config.https;
         let mut owners: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (name, app) in &self.apps {
             for host in &app.configured.route.hosts {
                 let may_be_plain =
-                    app.configured.settings.allows_plain_hosts || is_address_or_localhost(host);
+                    app.configured.config.traffic.allows_plain_hosts || is_address_or_localhost(host);
                 owners
                     .entry(host)
                     .or_default()
@@ -108,7 +108,7 @@ impl Controller {
 
     fn of_reloads(&self) -> impl Iterator<Item = Problem> {
         let held_back =
-            if self.apps.is_empty() { self.held_back() } else { self.settings.config.needs_restart.clone() };
+            if self.apps.is_empty() { self.held_back() } else { self.config.needs_restart.clone() };
         let failed = self.reloads.last_failure.iter().map(|why| {
             let summary = "the last reload has failed";
             Problem::new("", Kind::Operation, summary, format_args!("{summary}: {why}"))
@@ -145,7 +145,7 @@ fn of_pool(pool: &Pool) -> impl Iterator<Item = Problem> {
             _ => replica.problem()?,
         };
         let text = match replica.failed_starts {
-            count if count == 0 || pool.registry.is_static() || pool.settings.role != Role::Replicas => {
+            count if count == 0 || pool.registry.is_static() || pool.config.role != Role::Replicas => {
                 format!("{name} {why}")
             }
             1 => format!("{name} failed to start once: it {why}"),

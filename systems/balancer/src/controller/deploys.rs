@@ -96,7 +96,7 @@ impl Controller {
             return Ok(());
         }
         if matches!(order, Order::Deploy(_)) && app.configured.runs_nothing() {
-            let what = if app.configured.settings.handling.lacks_replicas {
+            let what = if app.configured.config.handling.lacks_replicas {
                 "has no replicas"
             } else {
                 "only redirects"
@@ -140,7 +140,7 @@ impl Controller {
         let lacks = |what: &str| (409, format!("{name} has no {what}"));
         let mut next = app.history.clone();
         match order {
-            Order::Deploy(Some(_)) if app.configured.settings.lifecycle.stops_first => {
+            Order::Deploy(Some(_)) if app.configured.config.lifecycle.stops_first => {
                 return Err((
                     400,
                     format!("{name} stops a version before the next one starts, so it cannot have a canary"),
@@ -153,7 +153,7 @@ impl Controller {
                 return Err(lacks("processes that the balancer starts"));
             }
             Order::Restart => {}
-            Order::Scale(_) if app.configured.settings.handling.lacks_replicas => {
+            Order::Scale(_) if app.configured.config.handling.lacks_replicas => {
                 return Err(lacks("replicas"));
             }
             Order::Deploy(share) => {
@@ -193,10 +193,10 @@ impl Controller {
                 ));
             }
             Order::Scale(replicas) => {
-                if let Some(why) = scale_problem(&self.pools[&app.active].settings.config, replicas) {
+                if let Some(why) = scale_problem(&self.pools[&app.active].config, replicas) {
                     return Err((400, why));
                 }
-                next.scale = Some(Scale { replicas, configured: app.configured.settings.config.replicas })
+                next.scale = Some(Scale { replicas, configured: app.configured.config.replicas.count })
             }
         }
         // A rollback must not hand the application the balancer's own user again.
@@ -355,7 +355,7 @@ impl Controller {
         self.app_mut(name).last_failure = outcome.as_ref().err().map(|(_, why)| why.clone());
         let app = &self.apps[name];
         if let Err((status, why)) = outcome {
-            log(self.settings.config.warn, "", &why);
+            log(self.config.logs.warn, "", &why);
             return match status {
                 422 => self.send_failure(name, &why, output, requester, cx),
                 _ => requester.respond(status, error_body(&why), cx),
@@ -376,7 +376,7 @@ impl Controller {
             ),
             (_, None) => format!("version {} of {name} is active", app.history.active.number),
         };
-        log(self.settings.config.inform, "", &message);
+        log(self.config.logs.inform, "", &message);
         let is_finishing = app.pools.iter().any(|id| self.pools[id].is_finishing_work());
         requester.respond(200, success_body(&message, app, is_finishing), cx);
     }
@@ -385,11 +385,11 @@ impl Controller {
 /// Returns the reason why a version cannot have this many replicas, or `None` if it can. This must be checked before the number
 /// is saved: later deploys use the saved number too, so a number that is too high would make all of them fail.
 fn scale_problem(config: &Config, replicas: usize) -> Option<String> {
-    let (option, max) = match (&config.algorithm, &config.driver) {
-        (Algorithm::Slots512(_), _) if replicas > hash_ring::REPLICAS_MAX => {
-            ("ring", hash_ring::REPLICAS_MAX)
+    let (option, max) = match (&config.balancing.algorithm, &config.replicas.driver) {
+        (Algorithm::Slots512(_), _) if replicas > hash_ring::RING_REPLICAS_MAX => {
+            ("ring", hash_ring::RING_REPLICAS_MAX)
         }
-        (_, Driver::Process { ports: (first, last), .. }) if !config.driver.has_sockets() => {
+        (_, Driver::Process { ports: (first, last), .. }) if !config.replicas.driver.has_sockets() => {
             ("replica-ports", usize::from(last - first) + 1)
         }
         _ => return None,

@@ -57,8 +57,8 @@ impl Controller {
         call: impl FnOnce(&dyn Host) -> Outcome + Send + 'static,
         cx: &mut impl Context,
     ) {
-        let Some(host) = self.settings.host.clone() else {
-            return cx.fail("a balancer with applications needs `Settings::host`");
+        let Some(host) = self.config.host.clone() else {
+            return cx.fail("a balancer with applications needs `Config::host`");
         };
         self.host_calls.pending += 1;
         cx.run_blocking(Ticket(0), Work::new(move || Parcel::new(call(&*host), size_of::<Outcome>())));
@@ -81,7 +81,7 @@ impl Controller {
                     (Some(requester), result) => {
                         self.on_saved(&save.app, requester, result.map(|()| save.history), cx)
                     }
-                    (None, Err(why)) => log(self.settings.config.warn, &save.app, &why),
+                    (None, Err(why)) => log(self.config.logs.warn, &save.app, &why),
                     (None, Ok(())) => {}
                 }
             }

@@ -1,7 +1,7 @@
 //! Passes all applications to a new process in a hot upgrade.
 //!
 //! A *pool* holds the replicas of one version of an application, and its `ReplicaRegistry` tracks their state. A balancer without
-//! applications has only the default pool, and exports just that registry, in the same format as earlier releases. Pools that are draining
+//! applications has only the default pool, and exports just that registry. Pools that are draining
 //! stay with the old process. If the new version of a deploy is still starting, that deploy fails.
 
 use super::{App, Controller, Phase, Pool};
@@ -22,7 +22,6 @@ struct Exported {
     containers: Vec<Box<str>>,
     last_id: u32,
     /// Whether the supervisor is known to support `Command::stops_group`.
-    #[serde(default)]
     stops_groups: bool,
 }
 
@@ -32,8 +31,26 @@ struct ExportedApp {
     /// The states of the registries, in the order of [`History::serving`].
     registries: Vec<String>,
     /// The states of the active version's workers, in the order of their commands.
-    #[serde(default)]
     workers: Vec<String>,
+}
+
+/// The previous process has exported its state in a format that this release does not read.
+#[derive(Debug)]
+pub(super) struct UnsupportedState;
+
+impl UnsupportedState {
+    pub(super) const MESSAGE: &str = "the running balancer is older than release 0.1.6, so a hot upgrade cannot take over its replicas; \
+        restart the balancer instead";
+}
+
+impl Exported {
+    /// Parses the state of the previous process. It has no applications if it is empty or is the state of a single registry.
+    fn parse(state: &[u8]) -> Result<Self, UnsupportedState> {
+        if state.is_empty() || ReplicaRegistry::can_import(state) {
+            return Ok(Self::default());
+        }
+        serde_json::from_slice(state).map_err(|_| UnsupportedState)
+    }
 }
 
 impl Controller {
@@ -59,7 +76,7 @@ impl Controller {
         // The new process could not know that it must wait for a release command or for a worker that is stopping.
         let is_settled = |pool: &Pool| {
             pool.registry.can_export()
-                && match pool.settings.role {
+                && match pool.config.role {
                     Role::Replicas => true,
                     Role::Worker(_) => !pool.registry.is_retiring(),
                     Role::Release => false,
@@ -85,7 +102,7 @@ impl Controller {
                 serving.filter_map(|id| self.pools.get_mut(&id)?.registry.export_state()).collect();
             let export_worker = |id| {
                 let pool = self.pools.get_mut(id)?;
-                (matches!(pool.settings.role, Role::Worker(_)) && !pool.registry.is_retiring())
+                (matches!(pool.config.role, Role::Worker(_)) && !pool.registry.is_retiring())
                     .then(|| pool.registry.export_state())?
             };
             let workers = app.pools.iter().filter_map(export_worker).collect();
@@ -121,15 +138,15 @@ impl Controller {
     /// Opens a pool for each pool that the previous process exported. If there are no applications, opens the default pool
     /// instead. If an application has been removed from the configuration, its replicas are not taken over, and the supervisor
     /// stops them when the previous process exits.
-    pub(super) fn take_over(&mut self, cx: &mut impl Context) {
+    pub(super) fn take_over(&mut self, cx: &mut impl Context) -> Result<(), UnsupportedState> {
         let state = core::mem::take(&mut self.imported);
-        let mut exported: Exported = serde_json::from_slice(&state).unwrap_or_default();
+        let mut exported = Exported::parse(&state)?;
         self.has_old_supervisor = !state.is_empty() && !exported.stops_groups;
         self.run_ids.skip_to(exported.last_id);
         self.inherited_containers = exported.containers;
-        let Some(applications) = self.settings.applications.clone() else {
-            self.open_pool("", None, self.settings.clone(), &state, cx);
-            return;
+        let Some(applications) = self.config.applications.clone() else {
+            self.open_pool("", None, self.config.clone(), &state, cx);
+            return Ok(());
         };
         for configured in applications.iter() {
             let name = &configured.name;
@@ -138,14 +155,8 @@ impl Controller {
             };
             let mut app = App::new(configured, history.clone());
             for (version, registry) in history.serving().zip(registries) {
-                let settings = app.settings_of(version);
-                app.pools.push(self.open_pool(
-                    name,
-                    Some(version.clone()),
-                    settings,
-                    registry.as_bytes(),
-                    cx,
-                ));
+                let config = app.config_of(version);
+                app.pools.push(self.open_pool(name, Some(version.clone()), config, registry.as_bytes(), cx));
             }
             for (index, (command, state)) in history.active.code.workers.iter().zip(workers).enumerate() {
                 self.open_job(
@@ -159,5 +170,24 @@ impl Controller {
             }
             self.apps.insert(name.clone(), app);
         }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_of_the_previous_release_is_accepted_and_older_formats_are_refused() {
+        let is_accepted = |state: &str| Exported::parse(state.as_bytes()).is_ok();
+        assert!(is_accepted(""));
+        assert!(is_accepted(r#"{"lives":2,"replicas":[],"initial_replicas":2}"#));
+        assert!(is_accepted(
+            r#"{"lives":0,"replicas":[],"addresses":{"configured":[],"names":[]},"initial_replicas":null}"#
+        ));
+        assert!(is_accepted(r#"{"apps":{},"containers":[],"last_id":2,"stops_groups":false}"#));
+        assert!(!is_accepted(r#"{"lives":2,"replicas":[]}"#));
+        assert!(!is_accepted(r#"{"apps":{},"containers":[],"last_id":2}"#));
     }
 }

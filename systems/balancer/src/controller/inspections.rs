@@ -3,7 +3,7 @@
 //! An operator's request waits for an inspection that begins after it, so the response already reflects a repair.
 
 use super::problem_list::ProblemList;
-use crate::config::{Application, Settings};
+use crate::config::{Application, Config};
 use crate::control::Requester;
 use crate::message::Context;
 use crate::problems::{FileName, Kind, Problem};
@@ -103,15 +103,10 @@ impl Inspections {
     }
 
     /// Begins an inspection if one is due. Returns the requests that must wait no longer.
-    pub(crate) fn tick(
-        &mut self,
-        settings: &Settings,
-        list: &ProblemList,
-        cx: &mut impl Context,
-    ) -> Vec<Waiter> {
+    pub(crate) fn tick(&mut self, config: &Config, list: &ProblemList, cx: &mut impl Context) -> Vec<Waiter> {
         match self.state {
             _ if self.next_tick().is_some_and(|at| at > cx.now()) => {}
-            State::Off | State::Idle { .. } => return self.begin(settings, list, cx),
+            State::Off | State::Idle { .. } => return self.begin(config, list, cx),
             State::Running { .. } => {
                 self.state = State::Overdue;
                 let text = "the check of directories and files has not finished; a file system may hang";
@@ -123,20 +118,20 @@ impl Inspections {
         Vec::new()
     }
 
-    fn begin(&mut self, settings: &Settings, list: &ProblemList, cx: &mut impl Context) -> Vec<Waiter> {
-        let Some(inspector) = settings.inspector.clone() else { return core::mem::take(self).next };
+    fn begin(&mut self, config: &Config, list: &ProblemList, cx: &mut impl Context) -> Vec<Waiter> {
+        let Some(inspector) = config.inspector.clone() else { return core::mem::take(self).next };
         self.state = State::Running { since: cx.now() };
         self.is_outdated = false;
         self.is_reloaded = false;
         self.current = core::mem::take(&mut self.next);
-        let settings = settings.clone();
+        let config = config.clone();
         let mut repaired = list.failed_files();
         let inspect = move || {
-            repaired.retain(|(app, file)| !still_fails(&settings, app, file));
-            let apps = settings.applications.as_deref().unwrap_or_default().iter();
+            repaired.retain(|(app, file)| !still_fails(&config, app, file));
+            let apps = config.applications.as_deref().unwrap_or_default().iter();
             let repaired_apps =
                 apps.filter(|app| app.problem.is_some()).filter_map(|app| inspector.repair(app)).collect();
-            let conditions = inspector.inspect(&settings);
+            let conditions = inspector.inspect(&config);
             let has_predecessor_exited = inspector.has_predecessor_exited();
             Parcel::new(
                 Findings { conditions, repaired, repaired_apps, has_predecessor_exited },
@@ -167,11 +162,10 @@ impl Inspections {
 }
 
 /// Repeats the lookup of a request with the current settings. Several routes may serve the directory, and one that succeeds is enough.
-fn still_fails(settings: &Settings, app: &str, (root, path): &FileName) -> bool {
-    let configured =
-        settings.applications.iter().flat_map(|apps| apps.iter()).find(|each| *each.name == *app);
-    let handling = configured.map_or(&settings.handling, |app| &app.settings.handling);
-    let all = handling.routes.iter().map(|route| &route.settings.handling).chain([handling]);
+fn still_fails(config: &Config, app: &str, (root, path): &FileName) -> bool {
+    let configured = config.applications.iter().flat_map(|apps| apps.iter()).find(|each| *each.name == *app);
+    let handling = configured.map_or(&config.handling, |app| &app.config.handling);
+    let all = handling.routes.iter().map(|route| &route.config.handling).chain([handling]);
     let mut directories = all
         .filter_map(|handling| Some(&handling.files.as_ref()?.directory))
         .filter(|directory| directory.root().as_os_str().as_encoded_bytes() == root)

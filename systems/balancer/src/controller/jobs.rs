@@ -7,7 +7,7 @@ use super::applications::{Hold, ReleaseAttempt};
 use super::host_calls::Save;
 use super::operation::Stage;
 use super::{App, Controller, Phase, Pool, log};
-use crate::config::{Driver, HealthCheck, PendingRelease, Role, Settings, Version, Words};
+use crate::config::{Config, Driver, HealthCheck, PendingRelease, Role, Version, Words};
 use crate::health::CheckFailure;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
@@ -35,7 +35,7 @@ impl Pool {
 
     /// Records how the release command has ended, and keeps it from being restarted.
     pub(super) fn end_release(&mut self, event: &ChildEvent, now: Instant) {
-        if self.settings.role == Role::Release && !self.registry.is_retiring() {
+        if self.config.role == Role::Release && !self.registry.is_retiring() {
             self.release_outcome = match event {
                 ChildEvent::Exited(0) => Ok(()),
                 ChildEvent::Exited(status) => Err(format!("exited with status {status}")),
@@ -50,17 +50,17 @@ impl Pool {
     }
 }
 
-fn job_settings(app: &App, version: &Version, role: Role, driver: Driver) -> Settings {
-    let mut settings = app.settings_of(version);
-    settings.role = role;
-    settings.config.driver = driver;
-    settings.config.replicas = 1;
-    settings.config.health.check = HealthCheck::Connect;
-    settings.config.timeouts.start = settings.config.timeouts.start.max(2 * SETTLING_TIME);
-    if let (Role::Worker(_), Some(timeout)) = (role, settings.worker_stop) {
-        settings.config.timeouts.stop = timeout;
+fn job_config(app: &App, version: &Version, role: Role, driver: Driver) -> Config {
+    let mut config = app.config_of(version);
+    config.role = role;
+    config.replicas.driver = driver;
+    config.replicas.count = 1;
+    config.health.check = HealthCheck::Connect;
+    config.timeouts.start = config.timeouts.start.max(2 * SETTLING_TIME);
+    if let Role::Worker(_) = role {
+        config.timeouts.stop = config.timeouts.worker_stop;
     }
-    settings
+    config
 }
 
 impl Controller {
@@ -74,8 +74,8 @@ impl Controller {
         imported: &[u8],
         cx: &mut impl Context,
     ) -> PoolId {
-        let settings = job_settings(app, version, role, Driver::Process { command, ports: (0, 0) });
-        let id = self.open_pool(&app.configured.name, Some(version.clone()), settings, imported, cx);
+        let config = job_config(app, version, role, Driver::Process { command, ports: (0, 0) });
+        let id = self.open_pool(&app.configured.name, Some(version.clone()), config, imported, cx);
         app.pools.push(id);
         id
     }
@@ -92,15 +92,15 @@ impl Controller {
             return Vec::new();
         }
         let workers =
-            app.pools.iter().copied().filter(|id| matches!(self.pools[id].settings.role, Role::Worker(_)));
+            app.pools.iter().copied().filter(|id| matches!(self.pools[id].config.role, Role::Worker(_)));
         let (mut current, earlier): (Vec<PoolId>, Vec<PoolId>) = workers.partition(|id| {
             self.pools[id].number() == version.number && !self.pools[id].registry.is_retiring()
         });
         // A reload may have changed how the running workers are to be stopped.
         for id in &current {
             if let Some(pool) = self.pool_mut(*id) {
-                let driver = pool.settings.config.driver.clone();
-                pool.reload(job_settings(app, &version, pool.settings.role, driver), cx.now());
+                let driver = pool.config.replicas.driver.clone();
+                pool.reload(job_config(app, &version, pool.config.role, driver), cx.now());
             }
         }
         if current.is_empty() && earlier.is_empty() && self.phase == Phase::Running {
@@ -115,7 +115,7 @@ impl Controller {
     pub(super) fn begin_first_release(&mut self, name: &str, cx: &mut impl Context) {
         let Some((name, mut app)) = self.apps.remove_entry(name) else { return };
         let version = app.history.active.clone();
-        let command = app.configured.settings.lifecycle.release_command.clone();
+        let command = app.configured.config.lifecycle.release_command.clone();
         if let Some(command) = command.filter(|_| !app.history.has_deploys() && !version.is_incomplete) {
             app.history.active.pending_release = Some(PendingRelease::Repeated(command.clone()));
             let id = self.open_job(&mut app, &version, Role::Release, command, &[], cx);
@@ -174,7 +174,7 @@ impl Controller {
         let unused = app.active;
         self.save_first_version(name, cx);
         self.retire(unused, cx.now());
-        log(self.settings.config.inform, name, "the application is starting");
+        log(self.config.logs.inform, name, "the application is starting");
         self.apply_history(name, cx);
     }
 
@@ -200,7 +200,7 @@ impl Controller {
                 if is_held && app.operation.is_some() {
                     self.end_operation(name, Err((422, why)), cx);
                 } else if is_new {
-                    log(self.settings.config.warn, "", &why);
+                    log(self.config.logs.warn, "", &why);
                 }
             }
         }

@@ -4,7 +4,7 @@
 
 use super::{Controller, Phase, log};
 use crate::balancing::SharedPool;
-use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
+use crate::config::{Config, Driver, HealthCheck, Role, Run, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
@@ -25,7 +25,7 @@ pub(crate) struct Pool {
     pub(crate) app: Box<str>,
     /// The version, which is `None` for the default pool.
     pub(crate) version: Option<Version>,
-    pub(crate) settings: Settings,
+    pub(crate) config: Config,
     pub(crate) registry: ReplicaRegistry,
     probes: Probes,
     /// This pool's entries in `Controller::probe_owners` and `Controller::deadlines`. They are recorded here so that they can
@@ -49,7 +49,7 @@ impl Pool {
     /// Returns the timeout that ends the requests of a replica that is stopped now. A retired pool waits for the longer of the two.
     fn expired_timeout(&self, now: Instant) -> Timeout {
         let is_prolonged = self.registry.is_retiring()
-            && self.settings.websocket_drain > Some(self.settings.config.timeouts.drain)
+            && self.config.timeouts.websocket_drain > Some(self.config.timeouts.drain)
             && self.tunnel_deadline.is_none_or(|at| at <= now);
         if is_prolonged { Timeout::WebSocketDrain } else { Timeout::Drain }
     }
@@ -58,14 +58,14 @@ impl Pool {
         self.version.as_ref().map_or(0, |version| version.number)
     }
 
-    pub(super) fn reload(&mut self, settings: Settings, now: Instant) {
-        self.registry.reload(&settings, now);
-        self.settings = settings;
+    pub(super) fn reload(&mut self, config: Config, now: Instant) {
+        self.registry.reload(&config, now);
+        self.config = config;
     }
 
     pub(super) fn run(&self, id: u32, replica: &str) -> Run {
         let socket_user =
-            self.settings.lifecycle.user.clone().filter(|_| self.settings.config.driver.has_sockets());
+            self.config.lifecycle.user.clone().filter(|_| self.config.replicas.driver.has_sockets());
         Run {
             id,
             app: self.app.clone(),
@@ -83,7 +83,7 @@ impl Pool {
 
     /// Whether the pool has been replaced, but still has requests or a worker.
     pub(super) fn is_finishing_work(&self) -> bool {
-        let has_worker = matches!(self.settings.role, Role::Worker(_)) && !self.has_ended();
+        let has_worker = matches!(self.config.role, Role::Worker(_)) && !self.has_ended();
         self.registry.is_retiring() && (has_worker || self.shared.has_requests())
     }
 
@@ -100,7 +100,7 @@ impl Controller {
         &mut self,
         app: &str,
         version: Option<Version>,
-        settings: Settings,
+        config: Config,
         imported: &[u8],
         cx: &mut impl Context,
     ) -> PoolId {
@@ -114,15 +114,13 @@ impl Controller {
             cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change });
         }
         let shared = Arc::new(SharedPool::default());
-        if self.settings.shares_counts {
-            broadcast(&(id, shared.clone()), cx);
-        }
+        broadcast(&(id, shared.clone()), cx);
         let mut registry =
-            ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());
+            ReplicaRegistry::new(&config, cx.shard().cores, &seed).with_ids(self.run_ids.clone());
         registry.import_state(imported);
-        if let (Driver::Docker(docker), None) = (&settings.config.driver, &self.engine) {
-            let mut engine = Engine::new(docker, settings.config.timeouts.stop, settings.config.stop_signal)
-                .with_output(self.settings.container_output.clone());
+        if let (Driver::Docker(docker), None) = (&config.replicas.driver, &self.engine) {
+            let mut engine = Engine::new(docker, config.timeouts.stop, config.replicas.stop_signal)
+                .with_output(self.config.logs.container_output.clone());
             let own = registry.replicas().iter().filter_map(|replica| replica.container.clone());
             engine.adopt(own.chain(self.inherited_containers.drain(..)).collect());
             engine.begin(cx);
@@ -132,7 +130,7 @@ impl Controller {
         let pool = Pool {
             app: app.into(),
             version,
-            settings,
+            config,
             registry,
             probes: Probes::default(),
             indexed_probes: Vec::new(),
@@ -152,10 +150,9 @@ impl Controller {
     /// Drains and stops a pool's replicas. The pool is closed when the last one has stopped.
     pub(super) fn retire(&mut self, id: PoolId, now: Instant) {
         if let Some(pool) = self.pool_mut(id).filter(|pool| !pool.registry.is_retiring()) {
-            let websockets = pool.settings.websocket_drain;
+            let websockets = pool.config.timeouts.websocket_drain;
             pool.tunnel_deadline = websockets.map(|timeout| now + timeout);
-            pool.registry
-                .retire(pool.settings.config.timeouts.drain.max(websockets.unwrap_or_default()), now);
+            pool.registry.retire(pool.config.timeouts.drain.max(websockets.unwrap_or_default()), now);
         }
     }
 
@@ -205,7 +202,7 @@ impl Controller {
         }
         if self.phase == Phase::Replaced {
             for request in pool.registry.take_deferred() {
-                self.forwarding.send(&self.settings, &pool.app, &request, cx);
+                self.forwarding.send(&self.config, &pool.app, &request, cx);
             }
         }
         self.index_probes(id, &mut pool);
@@ -218,7 +215,7 @@ impl Controller {
         }
         if pool.registry.is_retiring() && pool.has_ended() {
             self.close_pool(id, &name, cx);
-            if pool.settings.role != Role::Replicas {
+            if pool.config.role != Role::Replicas {
                 self.on_job_closed(id, *pool, cx);
             }
         } else {
@@ -261,29 +258,28 @@ impl Controller {
             Action::StartContainer(replica, name) => self.start_container(pool, replica, name, cx),
             Action::RemoveContainer(replica, container, mode) => {
                 if let Some(engine) = &mut self.engine {
-                    engine.set_stop_timeout(pool.settings.config.timeouts.stop);
+                    engine.set_stop_timeout(pool.config.timeouts.stop);
                     engine.remove(replica, &container, mode, cx);
                 }
             }
-            Action::CheckHealth(replica, ..) if pool.settings.role != Role::Replicas => {
+            Action::CheckHealth(replica, ..) if pool.config.role != Role::Replicas => {
                 pool.check_job(replica, cx.now());
                 self.changed.insert(id);
             }
             Action::CheckHealth(replica, at, by) => {
                 let check = pool.registry.health_check_of(replica);
-                let tls = pool.registry.tls_of(replica).map(|tls| pool.settings.replica_trust.apply(tls));
+                let tls = pool.registry.tls_of(replica).map(|tls| pool.config.replicas.trust.apply(tls));
                 let dial = Dial { to: at, from: None, tls, by };
                 let is_http2 = match check {
-                    HealthCheck::Connect => pool.settings.checks_http2_preface,
+                    HealthCheck::Connect => pool.config.health.awaits_http2_preface,
                     HealthCheck::Http { .. } => pool.registry.has_http2,
                 };
-                let lacks_host =
-                    matches!(pool.settings.config.health.check, HealthCheck::Http { host: None, .. });
+                let lacks_host = matches!(pool.config.health.check, HealthCheck::Http { host: None, .. });
                 let app = self.apps.get(&pool.app).filter(|_| lacks_host);
                 let app_host = app.and_then(|app| example_host(&app.configured.route));
                 pool.probes.check_health_over(
                     dial,
-                    CheckStyle { is_http2, is_as_https: pool.settings.checks_as_https, app_host },
+                    CheckStyle { is_http2, is_as_https: pool.config.health.is_as_https, app_host },
                     replica,
                     &check,
                     cx,
@@ -303,10 +299,8 @@ impl Controller {
                 pool.changes += 1;
             }
             Action::SendLeaving(replica, step) => {
-                if self.settings.shares_counts {
-                    let timeout = pool.expired_timeout(cx.now());
-                    broadcast(&Leaving { pool: id, index: replica.index, step, timeout }, cx);
-                }
+                let leaving = Leaving { step, timeout: pool.expired_timeout(cx.now()) };
+                cx.send_to_all_cores(Message::ReplicaLeaving { pool: id.0, index: replica.index.0, leaving });
             }
             Action::ReportKill(name) => self.report_kill(pool, &name, cx.now()),
             Action::LookUp(ticket, host) => {
@@ -320,8 +314,8 @@ impl Controller {
                     change: PoolChange::Expect { is_expected },
                 });
             }
-            Action::Warn(message) => pool.log(self.settings.config.warn, &message),
-            Action::Inform(message) => pool.log(self.settings.config.inform, &message),
+            Action::Warn(message) => pool.log(self.config.logs.warn, &message),
+            Action::Inform(message) => pool.log(self.config.logs.inform, &message),
             Action::Respond(requester, status, body) => {
                 self.confirmations.respond(requester, status, body, cx)
             }
@@ -335,7 +329,7 @@ impl Controller {
             "{name}{} was killed, because it had not exited {} s after its stop signal, so its work may be lost; \
              check --stop-timeout and --stop-signal",
             version.unwrap_or_default(),
-            pool.settings.config.timeouts.stop.as_secs_f64()
+            pool.config.timeouts.stop.as_secs_f64()
         );
         self.report_lost_work(Problem::new(&pool.app, Kind::Operation, &text, &text), now);
     }
@@ -355,15 +349,21 @@ impl Controller {
         hostname: Box<str>,
         cx: &mut impl Context,
     ) {
-        let config = &pool.settings.config;
-        let (Some(engine), Driver::Docker(docker)) = (&mut self.engine, &config.driver) else { return };
+        let config = &pool.config;
+        let (Some(engine), Driver::Docker(docker)) = (&mut self.engine, &config.replicas.driver) else {
+            return;
+        };
         let name = match pool.version {
             Some(_) => pool.run(replica.id, &hostname).container_name(&docker.network),
             None => hostname.to_string(),
         };
-        let variables = pool.settings.replica_variables.clone();
-        let template =
-            Template { docker: docker.clone(), stop_signal: config.stop_signal, hostname, variables };
+        let variables = pool.config.replicas.variables.clone();
+        let template = Template {
+            docker: docker.clone(),
+            stop_signal: config.replicas.stop_signal,
+            hostname,
+            variables,
+        };
         engine.start_from(template, replica, &name, cx);
     }
 }

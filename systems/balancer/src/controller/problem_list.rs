@@ -38,7 +38,7 @@ pub(crate) struct ProblemList {
 
 impl ProblemList {
     pub(crate) fn new(config: &Config) -> Self {
-        Self { warn: config.warn, inform: config.inform, ..Self::default() }
+        Self { warn: config.logs.warn, inform: config.logs.inform, ..Self::default() }
     }
 
     /// Replaces all conditions, and removes the failures that have ended with them or whose application no longer `exists`.

@@ -66,7 +66,7 @@ impl Controller {
 
     fn register(&mut self, id: PoolId, pool: &Pool, replica: ReplicaInstance, port: u16) -> Process {
         self.ports.insert(port);
-        let has_files = self.settings.host.is_some() && (pool.version.is_some() || port == 0);
+        let has_files = self.config.host.is_some() && (pool.version.is_some() || port == 0);
         Process { pool: id, replica, port, has_files }
     }
 
@@ -136,12 +136,16 @@ impl Controller {
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
         };
         let needs_bash = !env.iter().all(|(name, _)| is_identifier(name));
-        if needs_bash && self.settings.has_bash { &["/bin/bash", "--norc", "-p"] } else { &["/bin/sh"] }
+        if needs_bash && self.config.replicas.has_bash {
+            &["/bin/bash", "--norc", "-p"]
+        } else {
+            &["/bin/sh"]
+        }
     }
 
     fn command(&self, pool: &Pool, Process { replica, port, .. }: Process, fifo: Option<&str>) -> Command {
-        let settings = &pool.settings;
-        let Driver::Process { command, .. } = &settings.config.driver else {
+        let config = &pool.config;
+        let Driver::Process { command, .. } = &config.replicas.driver else {
             unreachable!("only the process driver spawns commands")
         };
         let socket = pool.registry.socket_of(replica.id);
@@ -153,15 +157,16 @@ impl Controller {
                 .into()
         };
         let address = [("PORT".into(), port.to_string().into()), ("HOST".into(), "127.0.0.1".into())];
-        let directory = settings.replica_directory.clone().map(|path| ("PWD".into(), path));
-        let mut env = self.settings.config.replica_env.clone();
-        let user = settings.lifecycle.user.as_ref();
+        let directory = config.replicas.directory.clone().map(|path| ("PWD".into(), path));
+        let mut env = self.config.replicas.inherited_variables.clone();
+        let user = config.lifecycle.user.as_ref();
         env.retain(|(name, _)| user.is_none() || !USER_VARIABLES.contains(&&**name));
-        for variable in settings
-            .replica_variables
+        for variable in config
+            .replicas
+            .variables
             .iter()
             .chain(&directory)
-            .chain(address.iter().filter(|_| socket.is_none() && settings.role == Role::Replicas))
+            .chain(address.iter().filter(|_| socket.is_none() && config.role == Role::Replicas))
         {
             env.retain(|(name, _)| *name != variable.0);
             env.push(variable.clone());
@@ -176,8 +181,8 @@ impl Controller {
             program: words.next().unwrap_or_default(),
             args: words.collect(),
             env,
-            dir: settings.replica_directory.clone(),
-            limits: settings.config.shows_output.then_some(Limit::StandardError).into_iter().collect(),
+            dir: config.replicas.directory.clone(),
+            limits: config.replicas.shows_output.then_some(Limit::StandardError).into_iter().collect(),
             user: user.map(|name| RunAs { name: name.clone(), output: fifo.map(Into::into) }),
             // Otherwise a stop would silently kill a server as soon as its wrapper has exited.
             stops_group: true,

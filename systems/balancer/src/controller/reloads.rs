@@ -5,7 +5,7 @@
 
 use super::inspections;
 use super::{Controller, Order, Phase, Refusal, log};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::control::{Requester, error_body};
 use crate::message::Context;
 use crate::replica_id::PoolId;
@@ -80,11 +80,11 @@ impl Controller {
         Ok(())
     }
 
-    pub(crate) fn on_reload(&mut self, settings: &Settings, cx: &mut impl Context) {
+    pub(crate) fn on_reload(&mut self, config: &Config, cx: &mut impl Context) {
         let waiters = self.reloads.finish(cx);
         let is_for_deploys = waiters.iter().any(|waiter| waiter.deploy.is_some());
         let earlier_apps: BTreeSet<Box<str>> = self.apps.keys().cloned().collect();
-        self.apply_settings(settings, !is_for_deploys, cx);
+        self.apply_config(config, !is_for_deploys, cx);
         for Waiter { requester, deploy } in waiters {
             if let Some(WaitingDeploy { app, order }) = deploy {
                 // If this reload has added the application, it has also started the version to deploy.
@@ -106,25 +106,25 @@ impl Controller {
     }
 
     /// Applies reloaded settings. `is_plain` is false if the reload is the first step of a deploy.
-    fn apply_settings(&mut self, settings: &Settings, is_plain: bool, cx: &mut impl Context) {
-        self.settings = settings.clone();
+    fn apply_config(&mut self, config: &Config, is_plain: bool, cx: &mut impl Context) {
+        self.config = config.clone();
         self.reloads.last_failure = None;
         self.inspections.on_reload();
-        if settings.applications.is_none()
+        if config.applications.is_none()
             && let Some(pool) = self.pool_mut(PoolId::DEFAULT)
         {
-            pool.reload(settings.clone(), cx.now());
+            pool.reload(config.clone(), cx.now());
         }
         if self.phase == Phase::Running {
-            let configured = settings.applications.as_deref().unwrap_or_default();
+            let configured = config.applications.as_deref().unwrap_or_default();
             for app in configured.iter().filter(|app| !self.apps.contains_key(&app.name)) {
-                log(settings.config.inform, &app.name, "the application was added");
+                log(config.logs.inform, &app.name, "the application was added");
             }
             self.update_applications(is_plain, cx);
         }
         // A reload retries failed certificate orders. Every deploy also begins with a reload, but that reload must not retry
         // them: certificate authorities limit the number of failed validations, and frequent deploys would use up that limit.
-        if is_plain && let Some(certificates) = &settings.https.source {
+        if is_plain && let Some(certificates) = &config.https.source {
             certificates.retry();
         }
     }

@@ -98,9 +98,9 @@ impl WindDown {
     /// Whether a pool has work that the cores do not see: a worker's task, or the requests of the process from before a hot upgrade.
     fn must_wait_for(&self, pool: &Pool, now: Instant) -> bool {
         let registry = &pool.registry;
-        match pool.settings.role {
+        match pool.config.role {
             Role::Worker(_) => {
-                !pool.has_ended() && now < self.survey.since + pool.settings.config.timeouts.stop + KILL_TIME
+                !pool.has_ended() && now < self.survey.since + pool.config.timeouts.stop + KILL_TIME
             }
             // The previous process does not outlive a shutdown under systemd. After two hot upgrades in a row, the exit of the first process
             // goes unnoticed, and a shutdown does not wait on that suspicion.

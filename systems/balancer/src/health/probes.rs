@@ -284,7 +284,7 @@ impl Probes {
     }
 
     /// Ends all probes of a replica without a result.
-    pub fn cancel(&mut self, replica: ReplicaInstance, cx: &mut impl Context) {
+    pub(crate) fn cancel(&mut self, replica: ReplicaInstance, cx: &mut impl Context) {
         let probes = self.by_conn.iter().filter(|(_, probe)| probe.replica.index == replica.index);
         let conns: Vec<ConnId> = probes.map(|(conn, _)| *conn).collect();
         for conn in conns {

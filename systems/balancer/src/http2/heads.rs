@@ -5,6 +5,7 @@
 //! framing (`Content-Length` and `Transfer-Encoding`) are never copied into an HTTP/1.1 head: this module chooses the framing,
 //! and the `incoming` module checks that the body matches it.
 
+use core::fmt::NumBuffer;
 use h2::Reason;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRAILER, TRANSFER_ENCODING};
 use http::uri::{Authority, PathAndQuery, Scheme};
@@ -129,7 +130,10 @@ fn write_fields(
 fn end_head(into: &mut Vec<u8>, framing: Framing) {
     match framing {
         Framing::Length(length) => {
-            append(into, [b"content-length: ", itoa::Buffer::new().format(length).as_bytes(), b"\r\n"]);
+            append(
+                into,
+                [b"content-length: ", length.format_into(&mut NumBuffer::new()).as_bytes(), b"\r\n"],
+            );
         }
         Framing::Chunked => into.extend_from_slice(b"transfer-encoding: chunked\r\n"),
         Framing::None | Framing::UntilClose | Framing::Tunnel => {}
@@ -188,7 +192,7 @@ pub(super) fn to_response(head: &ResponseHead<'_>) -> Result<Response<()>, Malfo
     // `Content-Length: 0` is omitted from a gRPC response. A response without a body is a trailers-only response in gRPC, and
     // the client would report the header as metadata of the call.
     if let Some(length) = head.length.filter(|length| *length > 0 || !has_grpc_type(&headers)) {
-        headers.insert(CONTENT_LENGTH, HeaderValue::from_str(itoa::Buffer::new().format(length))?);
+        headers.insert(CONTENT_LENGTH, HeaderValue::from_str(length.format_into(&mut NumBuffer::new()))?);
     }
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::from_u16(head.status)?;

@@ -7,7 +7,7 @@ use super::limits::THROUGH_BYTES_MAX;
 use super::multiplexer::Multiplexer;
 use super::stream::Role;
 use super::transport::BLOCK_BYTES;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::message::{ArchivedMessage, Context, Message};
 use machine::file_io::FileReply;
 use machine::task_sockets::SocketEvent;
@@ -22,10 +22,10 @@ use std::net::IpAddr;
 /// The start of a client's connection preface. The method `PRI` is reserved for it.
 const PREFACE_START: &[u8] = b"PRI ";
 
-/// Adds HTTP/2 to the balancer. Run `Http2<Balancer<Settings>>` in place of `Balancer<Settings>`.
+/// Adds HTTP/2 to the balancer. Run `Http2<Balancer>` in place of `Balancer`.
 ///
 /// A TLS client gets HTTP/2 if it has negotiated the ALPN protocol `h2`. A plain client gets HTTP/2 if it begins with
-/// the connection preface and [`Settings::http2`] is set.
+/// the connection preface and [`accepts_http2`](crate::TrafficConfig::accepts_http2) is set.
 #[derive(Debug)]
 pub struct Http2<S> {
     service: S,
@@ -43,17 +43,17 @@ macro_rules! delegate {
     };
 }
 
-impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
-    type Config = Settings;
+impl<S: Service<Config = Config, Message = Message>> Service for Http2<S> {
+    type Config = Config;
     type Message = Message;
 
     const CAUSAL_DELIVERY: bool = S::CAUSAL_DELIVERY;
     const COALESCE_WAKEUPS: bool = S::COALESCE_WAKEUPS;
 
-    fn start(settings: &Settings, cx: &mut impl Context) -> Self {
-        cx.runtime_requests().set_buffer_budget(settings.buffer_memory);
-        let mut multiplexer = Multiplexer::new(settings, cx.shard());
-        Self { service: S::start(settings, &mut multiplexer.wrap(cx)), multiplexer, batch: Vec::new() }
+    fn start(config: &Config, cx: &mut impl Context) -> Self {
+        cx.runtime_requests().set_buffer_budget(config.buffers.memory);
+        let mut multiplexer = Multiplexer::new(config, cx.shard());
+        Self { service: S::start(config, &mut multiplexer.wrap(cx)), multiplexer, batch: Vec::new() }
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context) {
@@ -158,14 +158,14 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         }
     }
 
-    fn on_reload(&mut self, settings: &Settings, cx: &mut impl Context) {
-        cx.runtime_requests().set_buffer_budget(settings.buffer_memory);
-        self.multiplexer.options = settings.into();
-        self.service.on_reload(settings, &mut self.multiplexer.wrap(cx));
+    fn on_reload(&mut self, config: &Config, cx: &mut impl Context) {
+        cx.runtime_requests().set_buffer_budget(config.buffers.memory);
+        self.multiplexer.options = config.into();
+        self.service.on_reload(config, &mut self.multiplexer.wrap(cx));
     }
 
-    fn delays_shutdown(settings: &Settings) -> bool {
-        S::delays_shutdown(settings)
+    fn delays_shutdown(config: &Config) -> bool {
+        S::delays_shutdown(config)
     }
 
     /// Clients keep an HTTP/2 connection for a long time, so they are asked at once to choose their server again.

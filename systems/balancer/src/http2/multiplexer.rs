@@ -6,7 +6,7 @@ use super::session::{Peer, Session};
 use super::stream::{Charge, Role, State, Stream, Streams};
 use super::task::ReadyQueue;
 use super::transport::{BLOCK_BYTES, Transport};
-use crate::config::{Settings, Timeouts};
+use crate::config::{Config, Timeouts};
 use crate::connection_table::ConnectionTable;
 use crate::shortage;
 use crate::timer::Timer;
@@ -29,13 +29,13 @@ pub(super) struct Options {
     pub(super) timeouts: Timeouts,
 }
 
-impl From<&Settings> for Options {
-    fn from(settings: &Settings) -> Self {
+impl From<&Config> for Options {
+    fn from(config: &Config) -> Self {
         Self {
-            accepts_plain: settings.http2,
-            buffer_memory: settings.buffer_memory,
-            limits: settings.config.limits,
-            timeouts: settings.config.timeouts,
+            accepts_plain: config.traffic.accepts_http2,
+            buffer_memory: config.buffers.memory,
+            limits: config.traffic.limits,
+            timeouts: config.timeouts,
         }
     }
 }
@@ -79,9 +79,9 @@ pub(super) struct Multiplexer {
 }
 
 impl Multiplexer {
-    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
+    pub(super) fn new(config: &Config, shard: ShardInfo) -> Self {
         Self {
-            options: settings.into(),
+            options: config.into(),
             sessions: ConnectionTable::default(),
             streams: Streams::new(shard),
             undecided: ConnectionTable::default(),

@@ -4,7 +4,7 @@
 
 use super::caller::{Caller, Operator};
 use super::client::{Client, ClientPort};
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::message::Context;
 use machine::{ConnId, Metrics, User};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,28 +21,13 @@ type Denial = (u16, &'static str);
 /// The failed logins of all cores. Core 0 sends its instance to the others when it starts.
 pub(crate) type SharedLogins = Arc<Mutex<Logins>>;
 
-/// One core's tokens, and the counts of failed logins.
+/// The counts of failed logins.
 #[derive(Debug, Default)]
 pub(crate) struct AdminAccess {
-    tokens: Tokens,
     pub(crate) logins: SharedLogins,
-    pub(crate) is_shared: bool,
-    has_applications: bool,
 }
 
 impl AdminAccess {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let mut access = Self::default();
-        access.reload(settings);
-        access
-    }
-
-    pub(super) fn reload(&mut self, settings: &Settings) {
-        self.tokens = settings.effective_tokens();
-        self.is_shared = settings.shares_counts;
-        self.has_applications = settings.applications.is_some();
-    }
-
     pub(super) fn write_metrics(&self, into: &mut Metrics) {
         self.logins.lock().unwrap_or_else(PoisonError::into_inner).metrics(into);
     }
@@ -61,26 +46,27 @@ impl AdminAccess {
         cx: &impl Context,
     ) -> Result<Caller, Denial> {
         let path = head.path();
-        let has_readers = self.tokens.has_readers();
+        let tokens = &config.admin.tokens;
+        let has_readers = tokens.has_readers();
         let is_open = if has_readers { path == "/healthz" } else { !path.starts_with("/apps") } && !is_change;
         // Only these open routes show an operator more than others.
         if is_open && !matches!(path, "/healthz" | "/replicas" | "/problems") {
             return Ok(Caller::Viewer);
         }
         let (port, peer) = (client.port, client.address.ip);
-        let from = client.address.origin_ip(&head.fields, &config.trusted_proxies);
+        let from = client.address.origin_ip(&head.fields, &config.traffic.trusted_proxies);
         let authorization = head.fields.get("authorization");
         let login = self.logins.lock().unwrap_or_else(PoisonError::into_inner).check(
-            &self.tokens,
+            tokens,
             authorization,
             from,
             cx.now(),
         );
         if login == Login::Full {
-            let name = token_name(&config.tokens, authorization).map(Into::into);
+            let name = token_name(&config.admin.operator_tokens, authorization).map(Into::into);
             return Ok(Caller::Operator(Operator::Token { name, from }));
         }
-        let is_local_request = is_local(peer, &head.fields, &config.trusted_proxies);
+        let is_local_request = is_local(peer, &head.fields, &config.traffic.trusted_proxies);
         if is_local_request && !has_readers {
             // The connection of a forwarded request belongs to the proxy, so its user does not identify the sender.
             // The lookup needs several system calls, so its result is kept for the connection.
@@ -89,7 +75,7 @@ impl AdminAccess {
             {
                 return Ok(Caller::Operator(Operator::OwnUser));
             }
-            if self.tokens.is_empty() && !self.has_applications {
+            if tokens.is_empty() && config.applications.is_none() {
                 return Ok(Caller::Operator(Operator::LocalUser));
             }
         }
@@ -98,10 +84,10 @@ impl AdminAccess {
         }
         if login == Login::Anonymous && !has_readers {
             // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
-            let status = if port == ClientPort::Admin && !self.tokens.is_empty() { 401 } else { 403 };
+            let status = if port == ClientPort::Admin && !tokens.is_empty() { 401 } else { 403 };
             return Err((status, if is_local_request { OTHER_USER } else { NOT_LOCAL }));
         }
-        login.refusal_with_advice(&self.tokens, !is_change).map_or(Ok(Caller::Viewer), Err)
+        login.refusal_with_advice(tokens, !is_change).map_or(Ok(Caller::Viewer), Err)
     }
 }
 

@@ -9,13 +9,13 @@ use super::AppIndex;
 use super::failure_log::FailureLog;
 use super::plan::{Plan, Releases};
 use crate::balancing::{CoreView, Key};
-use crate::config::{KeyFrom, Settings, WHOLE_SHARE};
+use crate::config::{Config, KeyFrom, WHOLE_SHARE};
 use crate::message::ArchivedPoolChange;
 use crate::metrics::{AppMetrics, ResponseCounts};
 use crate::replica_id::PoolId;
 use crate::routing::{RouteError, Router};
 use crate::selection::Routes;
-use machine::{Rng, ShardInfo};
+use machine::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) const BAD_PATH: &str = "The path has dot segments or an ambiguous enc
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) name: Box<str>,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) config: Arc<Config>,
     /// This is `None` if requests are only forwarded.
     pub(super) routes: Option<Arc<Routes>>,
     /// The prefix that is removed from paths. It may be empty.
@@ -43,10 +43,10 @@ pub(crate) struct App {
 }
 
 impl App {
-    fn new(name: &str, settings: Arc<Settings>) -> Self {
+    fn new(name: &str, config: Arc<Config>) -> Self {
         Self {
             name: name.into(),
-            settings,
+            config,
             routes: None,
             stripped: Box::default(),
             metrics: AppMetrics::default(),
@@ -61,16 +61,16 @@ impl App {
 
     /// Returns the settings for a request to this application.
     #[inline]
-    pub(super) fn settings_for<'a>(&'a self, plan: Option<&'a Plan>) -> &'a Settings {
-        plan.map_or(&self.settings, |plan| &plan.settings)
+    pub(super) fn config_for<'a>(&'a self, plan: Option<&'a Plan>) -> &'a Config {
+        plan.map_or(&self.config, |plan| &plan.config)
     }
 
-    fn configure(&mut self, settings: Arc<Settings>) {
+    fn configure(&mut self, config: Arc<Config>) {
         let has_variables =
-            || settings.rules.all_response_headers().iter().any(|rule| rule.variables().next().is_some());
-        self.routes = (!self.stripped.is_empty() || !settings.handling.is_plain() || has_variables())
-            .then(|| Routes::new(&settings, &self.stripped).into());
-        self.settings = settings;
+            || config.rules.all_response_headers().iter().any(|rule| rule.variables().next().is_some());
+        self.routes = (!self.stripped.is_empty() || !config.handling.is_plain() || has_variables())
+            .then(|| Routes::new(&config, &self.stripped).into());
+        self.config = config;
     }
 
     /// Whether the pool is that of the active version or of the canary.
@@ -83,7 +83,7 @@ impl App {
     /// one popular path could give the canary far more than its share.
     pub(super) fn canary_for(&self, key: Key, rng: &mut Rng) -> Option<PoolId> {
         let (pool, share) = self.canary?;
-        let draw = if self.settings.config.key == KeyFrom::Path { rng.next_u64() } else { key.hash };
+        let draw = if self.config.balancing.key == KeyFrom::Path { rng.next_u64() } else { key.hash };
         (draw % u64::from(WHOLE_SHARE) < u64::from(share)).then_some(pool)
     }
 }
@@ -98,16 +98,16 @@ pub(crate) struct Apps {
 }
 
 impl Apps {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let default = App { active: Some(PoolId::DEFAULT), ..App::new("", settings.clone().into()) };
+    pub(super) fn new(config: &Config) -> Self {
+        let default = App { active: Some(PoolId::DEFAULT), ..App::new("", config.clone().into()) };
         let mut apps = Self { all: vec![default], by_name: BTreeMap::new(), free: Vec::new(), router: None };
-        apps.reload(settings);
+        apps.reload(config);
         apps
     }
 
-    pub(super) fn reload(&mut self, settings: &Settings) {
-        self[AppIndex::DEFAULT].configure(settings.clone().into());
-        let Some(applications) = &settings.applications else { return };
+    pub(super) fn reload(&mut self, config: &Config) {
+        self[AppIndex::DEFAULT].configure(config.clone().into());
+        let Some(applications) = &config.applications else { return };
         let mut removed: BTreeSet<AppIndex> = self.by_name.values().copied().collect();
         let mut router = Router::default();
         for configured in applications.iter() {
@@ -117,7 +117,7 @@ impl Apps {
             router.insert(route, index);
             let app = &mut self[index];
             app.stripped = if route.strips_path { route.path.clone() } else { Box::default() };
-            app.configure(configured.settings.clone());
+            app.configure(configured.config.clone());
             app.is_configured = true;
         }
         self.router = Some(router);
@@ -131,7 +131,7 @@ impl Apps {
         if let Some(index) = self.by_name.get(name) {
             return *index;
         }
-        let app = App::new(name, self[AppIndex::DEFAULT].settings.clone());
+        let app = App::new(name, self[AppIndex::DEFAULT].config.clone());
         let index = self.free.pop().unwrap_or(AppIndex(self.all.len()));
         put(&mut self.all, index.0, app);
         self.by_name.insert(name.into(), index);
@@ -187,8 +187,8 @@ pub(crate) struct PoolView {
 pub(crate) struct Pools(Vec<PoolView>);
 
 impl Pools {
-    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
-        let view = CoreView::new(settings, (!settings.shares_counts).then_some(shard));
+    pub(super) fn new(config: &Config) -> Self {
+        let view = CoreView::new(config);
         Self(vec![PoolView { view, responses: ResponseCounts::default(), app: AppIndex::DEFAULT }])
     }
 
@@ -209,7 +209,7 @@ impl Pools {
             ArchivedPoolChange::Open { app: name, version } => {
                 let app = apps.find_or_insert(name);
                 apps[app].open_pools += 1;
-                let view = CoreView::new(&apps[app].settings, self[PoolId::DEFAULT].view.alone);
+                let view = CoreView::new(&apps[app].config);
                 let responses = ResponseCounts::of_version(name, version.to_native());
                 put(&mut self.0, id.0 as usize, PoolView { view, responses, app });
             }

@@ -2,7 +2,7 @@
 
 use super::plan::{Job, Jobs, Product, RequestKey};
 use crate::compression::compress_file;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::message::Context;
 use machine::blob::BLOB_MIN;
 use machine::{ConnId, Instant, Metrics, ShardInfo};
@@ -33,15 +33,15 @@ pub(crate) struct CachedFiles {
 }
 
 impl CachedFiles {
-    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
-        let cache = FileCache::new(settings.file_store.clone());
+    pub(super) fn new(config: &Config, shard: ShardInfo) -> Self {
+        let cache = FileCache::new(config.buffers.file_store.clone());
         let mut files = Self { cache, waiting: Vec::new(), hits: 0, loads: 0 };
-        files.reload(settings, shard);
+        files.reload(config, shard);
         files
     }
 
-    pub(super) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
-        self.cache.resize(settings.file_cache_bytes, shard.cores.into());
+    pub(super) fn reload(&mut self, config: &Config, shard: ShardInfo) {
+        self.cache.resize(config.buffers.file_cache, shard.cores.into());
     }
 
     pub(crate) fn sweep(&mut self, now: Instant) {

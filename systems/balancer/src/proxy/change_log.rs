@@ -19,7 +19,7 @@ impl Change {
     /// Logs the request. `body` selects the replicas of `/add` and `/rm`.
     pub(super) fn log_request(&self, body: &[u8], inform: Option<fn(&str)>) {
         let Some(inform) = inform else { return };
-        match control::parse(true, body) {
+        match control::parse_selection(true, body) {
             Ok(ReplicaSelection { count, hostnames }) => {
                 inform(&format!(
                     "change requested: {}, with n = {count} and hostnames = {hostnames:?}",

@@ -28,7 +28,7 @@ impl Client {
         config: &Config,
         cx: &mut impl Context,
     ) -> Result<(), Rejection> {
-        if !is_own_host(head, &config.host_names) {
+        if !is_own_host(head, &config.admin.host_names) {
             return Err((MISDIRECTED, misdirected(head.host)));
         }
         self.allowed_methods = allowed_methods(head.path());
@@ -100,7 +100,7 @@ impl Client {
     pub(super) fn take_own_request(&mut self, config: &Config) -> Option<(OwnRequest, Vec<u8>)> {
         let request = self.own_request.take_if(|_| self.body.is_done())?;
         self.phase = Phase::AwaitingOwn;
-        self.change.iter().for_each(|change| change.log_request(&self.buffer, config.inform));
+        self.change.iter().for_each(|change| change.log_request(&self.buffer, config.logs.inform));
         Some((request, core::mem::take(&mut self.buffer)))
     }
 }

@@ -12,6 +12,7 @@ use crate::message::Context;
 use crate::routes::is_script;
 use crate::rules::HeadEditor;
 use crate::shortage::Step;
+use core::fmt::NumBuffer;
 use machine::ConnId;
 use machine::blob::BLOB_MIN;
 use machine::shortage::is_shortage;
@@ -42,14 +43,13 @@ impl Proxy {
             && let Some(request) = parse_head(&plan.head)
         {
             client.app = plan.app;
-            let redirect =
-                plan.redirect.get_or_insert_with(|| InternalRedirect::new(&plan.settings.handling));
+            let redirect = plan.redirect.get_or_insert_with(|| InternalRedirect::new(&plan.config.handling));
             redirect.passed.append(&mut plan.selection.guards);
             next = redirect.follow(&request, response, &self.apps[plan.app].stripped);
         }
         let (status, why) = match next.as_ref().map(|text| (text, parse_head(text))) {
             Ok((text, Some(head))) => {
-                client.begin_message(&head, self.config.limits);
+                client.begin_message(&head, self.config.traffic.limits);
                 client.phase = Phase::Preparing;
                 if self.begin_plan(conn, &head, text, cx) {
                     self.prepare_forwarding(conn, &head, cx);
@@ -231,11 +231,11 @@ impl Proxy {
         let mut head = HeadEditor::new(&mut self.scratch);
         plan.edit_response(&mut head);
         head.apply_to_response(
-            plan.settings.rules.all_response_headers().iter(),
+            plan.config.rules.all_response_headers().iter(),
             &plan.values,
             plan.sends_fallback,
         );
-        if let Some(files) = plan.settings.handling.files.as_ref().filter(|_| status < 400) {
+        if let Some(files) = plan.config.handling.files.as_ref().filter(|_| status < 400) {
             head.apply_to_response(&files.headers, &plan.values, plan.sends_fallback);
         }
         let body = compressing::Body {
@@ -244,7 +244,7 @@ impl Proxy {
             asked: client.asked,
             version: client.version,
         };
-        let is_compressible = plan.settings.handling.compresses_type(response.media.as_bytes());
+        let is_compressible = plan.config.handling.compresses_type(response.media.as_bytes());
         let encoding = if is_compressible { plan.choose_encoding(&mut head, body) } else { None };
         let has_body = client.asked != Asked::Head;
         match source.or_else(|| has_body.then(|| self.cached_files.source(conn, &mut response, encoding, cx)))
@@ -256,7 +256,7 @@ impl Proxy {
             Some(Source::Memory(content)) => {
                 if let Some(encoding) = encoding {
                     compressing::declare_encoding(&mut head, encoding);
-                    head.add("Content-Length", itoa::Buffer::new().format(content.bytes().len()));
+                    head.add("Content-Length", content.bytes().len().format_into(&mut NumBuffer::new()));
                 }
                 plan.content = Some((content, 0));
             }
@@ -285,7 +285,7 @@ impl Proxy {
             let sent = send_content(conn, content, *offset, cx);
             *offset += sent;
             client.log.iter_mut().for_each(|entry| entry.bytes += sent as u64);
-            let deadline = cx.now() + plan.settings.config.timeouts.response;
+            let deadline = cx.now() + plan.config.timeouts.response;
             return if *offset < content.bytes().len() {
                 self.set_deadline(conn, deadline, cx)
             } else {
@@ -326,7 +326,7 @@ impl Proxy {
             return self.end_response(conn, cx);
         }
         self.request_step(conn, cx);
-        self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.response, cx);
+        self.set_deadline(conn, cx.now() + self.config_of(conn).timeouts.response, cx);
     }
 
     pub(super) fn on_download_read(

@@ -170,7 +170,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         if let Some(client) = self.clients.get(conn).filter(|client| client.phase == Phase::AwaitingOwn) {
-            client.change.iter().for_each(|change| change.log_outcome(status, self.config.inform));
+            client.change.iter().for_each(|change| change.log_outcome(status, self.config.logs.inform));
             self.send_own(conn, OwnResponse::new(status, content_type, body), cx);
         }
     }
@@ -180,7 +180,7 @@ impl Proxy {
             OwnResponse::new(
                 status,
                 HTML,
-                self.settings_of(conn).rules.error_page(status, message).into_bytes(),
+                self.config_of(conn).rules.error_page(status, message).into_bytes(),
             )
         } else {
             OwnResponse::new(status, JSON, control::error_body(message).into_bytes())
@@ -245,7 +245,7 @@ impl Proxy {
         if client.is_traffic {
             let app = &mut self.apps[client.app];
             app.metrics.count_status(status);
-            let rules = app.settings_for(client.plan.as_deref()).rules.all_response_headers();
+            let rules = app.config_for(client.plan.as_deref()).rules.all_response_headers();
             let mut head = HeadEditor::new(&mut self.scratch);
             client.plan.iter().for_each(|plan| plan.edit_response(&mut head));
             head.apply_to_response(rules.iter(), client.saved_values(), false);

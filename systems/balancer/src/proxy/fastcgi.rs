@@ -20,7 +20,7 @@ impl Client {
         self.invite_body(conn, cx);
         let Some(plan) = self.plan.as_deref_mut() else { return false };
         // Without a directory, no lookup has refused a hidden script.
-        let has_lookup = plan.settings.handling.files.is_some();
+        let has_lookup = plan.config.handling.files.is_some();
         let Some(script) =
             plan.script.as_mut().filter(|script| has_lookup || !web::files::is_hidden(&script.name))
         else {

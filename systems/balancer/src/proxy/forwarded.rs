@@ -5,10 +5,11 @@
 //! public host name from them. A TLS-terminating proxy knows the scheme and the host name, but the balancer behind that
 //! proxy does not.
 
-use crate::config::{ForwardedHeaders, Network};
+use crate::config::ForwardedHeaders;
 use crate::routing::host_name;
 use machine::Address;
 use std::net::{IpAddr, SocketAddr};
+use web::Network;
 use wire::http::{Field, Fields, HeadWriter, RequestHead, Unsayable, tokens};
 
 /// Returns the balancer's entry in `Via` (RFC 9110 section 7.6.3). The entry consists of the protocol version in which the

@@ -22,13 +22,13 @@ impl Plan {
         client: &ClientAddress,
         app: &App,
     ) -> Result<(), (u16, &'static str)> {
-        let trusted = &app.settings.config.trusted_proxies;
+        let trusted = &app.config.traffic.trusted_proxies;
         let ip = || client.origin_ip(&head.fields, trusted);
         let mut is_admitted = true;
         // After an internal redirect, only a replica needs the identity from a second check.
         let passed = self.redirect.as_ref().map_or(&[][..], |redirect| &redirect.passed);
         let is_repeated =
-            |guard: &Guard| self.settings.handling.may_forward() && !matches!(guard, Guard::RateLimit(_));
+            |guard: &Guard| self.config.handling.may_forward() && !matches!(guard, Guard::RateLimit(_));
         for guard in guards.iter().filter(|guard| !passed.contains(guard) || is_repeated(guard)) {
             match guard {
                 Guard::Internal if self.redirect.is_none() => return Err((404, "Not found")),
@@ -44,16 +44,16 @@ impl Plan {
                     self.approvals.push((service.clone(), request));
                 }
                 Guard::RateLimit(route) => {
-                    let settings = self.routes.settings(*route);
-                    let scope = &settings.handling.rate_limit_scope;
+                    let config = self.routes.config(*route);
+                    let scope = &config.handling.rate_limit_scope;
                     // `site_rules` applies the limit of the route that handles the client's own request.
                     let counted = self
                         .redirect
                         .as_ref()
-                        .map_or(&self.settings.handling.rate_limit_scope, |redirect| &redirect.first_scope);
+                        .map_or(&self.config.handling.rate_limit_scope, |redirect| &redirect.first_scope);
                     if scope != counted
-                        && let Some((limit, ip)) = settings.rules.rate_limit.zip(ip())
-                        && !is_one_of(&settings.rules.rate_limit_exempt, ip)
+                        && let Some((limit, ip)) = config.rules.rate_limit.zip(ip())
+                        && !is_one_of(&config.rules.rate_limit_exempt, ip)
                     {
                         self.buckets.push(limit.bucket(scope.as_ref().unwrap_or(&app.name), ip));
                     }

@@ -6,7 +6,8 @@
 
 use super::forwarded::{self, ClientAddress, ProxyHeader, Received};
 use super::private_upstreams::names_connection_login;
-use crate::config::{ForwardedHeaders, Network};
+use crate::config::ForwardedHeaders;
+use web::Network;
 use wire::http::trailers::is_of_proxy;
 use wire::http::{
     Framing, HeadWriter, Method, RequestHead, ResponseHead, Target, Unsayable, Version, has_token,

@@ -13,7 +13,7 @@ use wire::http::RequestHead;
 impl Client {
     pub(super) fn begin_entry(&mut self, head: &RequestHead<'_>, config: &Config, log: &mut AccessLog) {
         if self.port == ClientPort::Traffic {
-            let origin = self.address.origin(&head.fields, &config.trusted_proxies);
+            let origin = self.address.origin(&head.fields, &config.traffic.trusted_proxies);
             self.log = log.begin(head, origin, self.received_at);
             if let Some(entry) = &mut self.log
                 && self.address.is_http2

@@ -20,7 +20,7 @@ pub(super) use transfer::{FileTransfer, Progress};
 
 use super::AppIndex;
 use crate::compression::Compressor;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::routes::ForwardAuth;
 use crate::routes::passwords::Credentials;
 use crate::rules::{Bucket, SavedValues};
@@ -35,7 +35,7 @@ use web::files::{Content, OpenFile};
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) key: RequestKey,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) config: Arc<Config>,
     /// The routes at the start of the request, which a reload does not change.
     pub(crate) routes: Arc<Routes>,
     pub(crate) selection: Selection,

@@ -51,7 +51,7 @@ impl Proxy {
         }
         if has_place {
             // The request only waits for a connection, so it must not fail because the queue timeout is short or zero.
-            let timeouts = &self.settings_of(conn).config.timeouts;
+            let timeouts = &self.config_of(conn).timeouts;
             self.set_deadline(conn, cx.now() + timeouts.connect.max(timeouts.queue), cx);
             self.deliver_place(Place { pool, index, waiter: Waiter { core, ticket } }, cx);
         } else {
@@ -86,7 +86,7 @@ impl Proxy {
         let until = if is_moving {
             client.deadline
         } else {
-            cx.now() + self.apps[client.app].settings_for(client.plan.as_deref()).config.timeouts.queue
+            cx.now() + self.apps[client.app].config_for(client.plan.as_deref()).timeouts.queue
         };
         self.set_deadline(conn, until.max(cx.now()), cx);
         ticket
@@ -111,7 +111,7 @@ impl Proxy {
         if matches!(step, Step::Plan) {
             cx.runtime_requests().descriptor_reserve(ReserveRequest::Reclaim);
         }
-        let timeouts = self.settings_of(conn).config.timeouts;
+        let timeouts = self.config_of(conn).timeouts;
         let Some(client) = self.clients.get_mut(conn) else { return };
         let is_first = client.starved_until.is_none();
         let until = *client.starved_until.get_or_insert(cx.now() + timeouts.connect.max(timeouts.queue));

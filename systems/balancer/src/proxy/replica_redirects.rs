@@ -31,7 +31,7 @@ fn public_url(url: &str, client: &Client, app: &App, replica: &ReplicaView) -> O
     let plan = client.plan.as_deref();
     let (origin, target) = split_origin(url)?;
     let (origin, may_have_prefix) =
-        match (server_of(origin, client, app, replica), app.settings_for(plan).handling.rewrites_redirects) {
+        match (server_of(origin, client, app, replica), app.config_for(plan).handling.rewrites_redirects) {
             (Server::Replica, None | Some(true)) => ("", false),
             (Server::Balancer, Some(true)) => (origin, true),
             _ => return None,
@@ -67,7 +67,7 @@ fn is_named(address: &str, authority: &str, is_https: bool) -> bool {
 fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) -> Server {
     let Some((scheme, authority)) = origin.split_once("//") else { return Server::Balancer };
     let is_https = scheme.eq_ignore_ascii_case("https:");
-    let settings = app.settings_for(client.plan.as_deref());
+    let config = app.config_for(client.plan.as_deref());
     let names = |address: &str| is_named(address, authority, is_https);
     // A header rule may have given the replica this host.
     let was_sent = !client.is_fastcgi()
@@ -75,15 +75,15 @@ fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) ->
             .next()
             .is_some_and(|sent| sent.eq_ignore_ascii_case(authority.as_bytes()));
     // A redirect to another replica, such as the leader, would become a loop if it were rewritten.
-    let is_own_name = matches!(&app.settings.config.driver, Driver::Static(all)
+    let is_own_name = matches!(&app.config.replicas.driver, Driver::Static(all)
         if (all.len() == 1 || was_sent) && all.iter().any(|each| names(&each.to_string())));
     // The replica may have the site's public name, and redirect from HTTP to HTTPS.
     let is_fixed_host = |rule: &HeaderRule| rule.is_for_host() && rule.variables().next().is_none();
-    let is_public = was_sent && !settings.rules.all_request_headers().iter().any(is_fixed_host);
+    let is_public = was_sent && !config.rules.all_request_headers().iter().any(is_fixed_host);
     if is_https == replica.tls.is_some() && !is_public && (is_own_name || names(&replica.address_text)) {
         return Server::Replica;
     }
-    if settings.handling.rewrites_redirects != Some(true) {
+    if config.handling.rewrites_redirects != Some(true) {
         return Server::Other;
     }
     let request = client.saved_values();

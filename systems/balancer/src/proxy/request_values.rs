@@ -1,9 +1,10 @@
 //! The values that a request gives to the variables in header rules.
 
 use super::forwarded::{ClientAddress, host_port};
-use crate::config::{Network, Settings};
+use crate::config::Config;
 use crate::routing::host_name;
 use crate::rules::{SavedValues, Values, Variable, is_same_name};
+use web::Network;
 use wire::http::RequestHead;
 
 pub(super) struct RequestValues<'a> {
@@ -16,13 +17,13 @@ pub(super) struct RequestValues<'a> {
 
 impl RequestValues<'_> {
     /// Copies the values that these settings need for the response.
-    pub(super) fn for_response(&self, settings: &Settings) -> SavedValues {
+    pub(super) fn for_response(&self, config: &Config) -> SavedValues {
         let mut saved = SavedValues::default();
-        let of_files = settings.handling.files.as_ref().map_or(&[][..], |files| &files.headers);
-        for rule in settings.rules.all_response_headers().iter().chain(of_files) {
+        let of_files = config.handling.files.as_ref().map_or(&[][..], |files| &files.headers);
+        for rule in config.rules.all_response_headers().iter().chain(of_files) {
             rule.variables().for_each(|variable| saved.save(variable, self));
         }
-        if settings.handling.rewrites_redirects == Some(true) {
+        if config.handling.rewrites_redirects == Some(true) {
             saved.save(&Variable::Host, self);
             saved.save(&Variable::Port, self);
         }

@@ -28,13 +28,13 @@ impl Proxy {
         from: &Address,
         cx: &mut impl Context,
     ) {
-        let mut address = ClientAddress::new(from, &self.config.trusted_proxies);
+        let mut address = ClientAddress::new(from, &self.config.traffic.trusted_proxies);
         address.is_tls = cx.is_tls(conn);
         address.is_http2 = http2::is_stream(conn);
         if let (true, Address::Ip(peer)) = (address.is_http2, from) {
             address.session = Some(*peer);
         }
-        let client = Client::new(port, address, self.config.limits, cx.now());
+        let client = Client::new(port, address, self.config.traffic.limits, cx.now());
         self.clients.insert(conn, client);
         let span = if self.shutdown.is_some() { LINGER } else { self.config.timeouts.idle };
         self.set_deadline(conn, cx.now() + span, cx);
@@ -92,7 +92,7 @@ impl Proxy {
     pub(super) fn leave_unread(&mut self, conn: ConnId, input: &Input<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.is_paused = true;
-        if input.bytes().len() >= self.config.limits.head_max.min(HEAD_CEILING) {
+        if input.bytes().len() >= self.config.traffic.limits.head_max.min(HEAD_CEILING) {
             cx.pause(conn);
         }
     }
@@ -103,7 +103,7 @@ impl Proxy {
         let had_begun = client.reader.has_begun();
         if !had_begun {
             // A reload may have changed the limits since the previous request.
-            client.reader = RequestReader::new(self.config.limits);
+            client.reader = RequestReader::new(self.config.traffic.limits);
             client.is_traffic = client.port == ClientPort::Traffic;
             client.app = AppIndex::DEFAULT;
             client.asked = Asked::Plain;
@@ -112,7 +112,7 @@ impl Proxy {
         match client.reader.next(input.bytes()) {
             Outcome::Done { value: head, used } => {
                 client.received_at = input.received_at;
-                if self.config.access_log.is_some() {
+                if self.config.logs.access.is_some() {
                     client.begin_entry(&head, &self.config, &mut self.access_log);
                 }
                 self.begin_request(conn, &head, &input.bytes()[..used], cx);
@@ -140,12 +140,13 @@ impl Proxy {
 
     fn begin_request(&mut self, conn: ConnId, head: &RequestHead<'_>, text: &[u8], cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        client.begin_message(head, self.config.limits);
+        client.begin_message(head, self.config.traffic.limits);
         client.record_forwarded_for(head);
         client.version = head.version;
         client.keep_alive = head.persistent && self.shutdown.is_none();
-        let is_control =
-            self.config.control_on_traffic_port && !self.apps.has_routes() && is_control_path(head.path());
+        let is_control = self.config.admin.control_on_traffic_port
+            && !self.apps.has_routes()
+            && is_control_path(head.path());
         client.is_traffic &= !is_control;
         if !client.is_traffic {
             return self.begin_own_request(conn, head, cx);
@@ -155,7 +156,7 @@ impl Proxy {
         if matches!(head.form(), Target::Authority(_)) {
             return self.reject(conn, 405, "The CONNECT method is not supported", cx);
         }
-        if let Some(body) = https::challenge_response(&self.https, head) {
+        if let Some(body) = https::challenge_response(&self.config.https, head) {
             return self.send_own(conn, OwnResponse::new(200, "text/plain", body.as_bytes()), cx);
         }
         client.app = match self.apps.route(head) {
@@ -163,8 +164,8 @@ impl Proxy {
             Err((status, message)) => return self.reject(conn, status, message, cx),
         };
         let app = &self.apps[client.app];
-        if app.settings.redirects_to_https
-            && let Some(url) = https::secure_url(&self.https, head, &client.address)
+        if app.config.traffic.redirects_to_https
+            && let Some(url) = https::secure_url(&self.config.https, head, &client.address)
         {
             return self.send_redirect(conn, 308, &url, cx);
         }
@@ -177,7 +178,7 @@ impl Proxy {
     pub(super) fn prepare_forwarding(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
-        let (trusted, added) = (&self.config.trusted_proxies, app.settings.config.forwarded_headers);
+        let (trusted, added) = (&self.config.traffic.trusted_proxies, app.config.traffic.forwarded_headers);
         let target = match client.plan.as_ref().and_then(|plan| plan.selection.rewritten.as_ref()) {
             Some((target, prefix)) => headers::ForwardedTarget::rewritten(target, prefix),
             None => headers::ForwardedTarget::new(head, &app.stripped, &mut self.stripped_target),
@@ -188,14 +189,14 @@ impl Proxy {
         }
         if let Some(plan) = &client.plan {
             plan.edit_request(&mut client.buffer);
-            let other = plan.settings.handling.other_app.as_deref().and_then(|name| self.apps.find(name));
+            let other = plan.config.handling.other_app.as_deref().and_then(|name| self.apps.find(name));
             client.app = other.unwrap_or(client.app);
         }
         let app = &mut self.apps[client.app];
-        client.affinity = app.settings.rules.cookie.as_ref().map(|cookie| {
+        client.affinity = app.config.rules.cookie.as_ref().map(|cookie| {
             cookie.read(&app.name, &head.fields).unwrap_or_else(|| Affinity::random(&mut self.rng))
         });
-        client.key = match (client.affinity, &app.settings.config.key) {
+        client.key = match (client.affinity, &app.config.balancing.key) {
             (Some(affinity), _) => affinity.key(),
             (None, KeyFrom::RequestId) => Key::random(&mut self.rng),
             (None, KeyFrom::Path) => Key::of_path(head.path()),
@@ -204,7 +205,7 @@ impl Proxy {
                 None => Key::random(&mut self.rng),
             },
             (None, KeyFrom::ClientIp) => {
-                let origin = client.address.origin(&head.fields, &self.config.trusted_proxies);
+                let origin = client.address.origin(&head.fields, &self.config.traffic.trusted_proxies);
                 Key::of_text(origin.as_bytes())
             }
         };
@@ -251,8 +252,8 @@ impl Proxy {
                 let Some(replica) = self.pools[pool].view.replica(index) else {
                     unreachable!("a chosen replica is known")
                 };
-                let by = cx.now() + self.settings_of(conn).config.timeouts.connect;
-                let trust = &self.apps[self.pools[pool].app].settings.replica_trust;
+                let by = cx.now() + self.config_of(conn).timeouts.connect;
+                let trust = &self.apps[self.pools[pool].app].config.replicas.trust;
                 let tls = replica.tls.clone().map(|tls| trust.apply(tls));
                 let dial = Dial { to: replica.address.clone(), from: None, tls, by };
                 let to = if is_login {
@@ -297,7 +298,7 @@ impl Proxy {
     }
 
     pub(super) fn await_body_or_response(&mut self, conn: ConnId, is_complete: bool, cx: &mut impl Context) {
-        let timeouts = &self.settings_of(conn).config.timeouts;
+        let timeouts = &self.config_of(conn).timeouts;
         let span = if is_complete { timeouts.response } else { timeouts.body };
         self.set_deadline(conn, cx.now() + span, cx);
     }

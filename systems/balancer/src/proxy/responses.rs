@@ -119,8 +119,7 @@ impl Proxy {
         input: &mut Input<'_>,
         cx: &mut impl Context,
     ) -> bool {
-        let via =
-            self.settings_of(to).config.forwarded_headers.via.then_some(forwarded::via(is_stream(conn)));
+        let via = self.config_of(to).traffic.forwarded_headers.via.then_some(forwarded::via(is_stream(conn)));
         let Some(upstream) = self.upstreams.get_mut(conn) else { return false };
         let Some(client) = self.clients.get_mut(to) else { return false };
         let (head, used) = match upstream.reader.next(input.bytes(), client.asked) {
@@ -154,7 +153,7 @@ impl Proxy {
                 cx.write(to, &self.scratch);
             }
             input.consume(used);
-            self.set_deadline(to, cx.now() + self.settings_of(to).config.timeouts.response, cx);
+            self.set_deadline(to, cx.now() + self.config_of(to).timeouts.response, cx);
             return true;
         }
         if client.is_redirected_by(&head.fields) {
@@ -179,7 +178,7 @@ impl Proxy {
             client.keep_alive,
             via,
         );
-        let handling = &self.apps[client.app].settings_for(client.plan.as_deref()).handling;
+        let handling = &self.apps[client.app].config_for(client.plan.as_deref()).handling;
         // Tunnels and gRPC calls rely on flow control from end to end.
         let is_duplex = framing == Framing::Tunnel || (client.is_grpc && is_stream(conn));
         client.output.allow_buffering(!is_duplex && wants_buffering.unwrap_or(!handling.streams_responses));
@@ -214,10 +213,10 @@ impl Proxy {
             &self.pools[pool].view,
             index,
         );
-        if let Some(plan) = client.plan.as_deref_mut().filter(|plan| plan.settings.handling.compresses) {
+        if let Some(plan) = client.plan.as_deref_mut().filter(|plan| plan.config.handling.compresses) {
             let mut edited = HeadEditor::new(&mut self.scratch);
             if head.status == 304
-                || edited.values("content-type").any(|media| plan.settings.handling.compresses_type(media))
+                || edited.values("content-type").any(|media| plan.config.handling.compresses_type(media))
             {
                 let length = if let Framing::Length(length) = framing { Some(length) } else { None };
                 let body = compressing::Body {
@@ -295,7 +294,7 @@ impl Proxy {
     }
 
     pub(super) fn await_more(&mut self, to: ConnId, is_tunnel: bool, cx: &mut impl Context) {
-        let span = if is_tunnel { TUNNEL_IDLE } else { self.settings_of(to).config.timeouts.response };
+        let span = if is_tunnel { TUNNEL_IDLE } else { self.config_of(to).timeouts.response };
         self.set_deadline(to, cx.now() + span, cx);
     }
 

@@ -9,10 +9,10 @@ use super::private_upstreams::has_connection_login;
 use super::replica_redirects;
 use super::request_values::RequestValues;
 use crate::balancing::CoreView;
-use crate::config::Network;
 use crate::replica_id::ReplicaIndex;
 use crate::rules::{Bucket, HeadEditor, HeaderRule, Rules};
 use std::time::Duration;
+use web::Network;
 use wire::http::RequestHead;
 
 /// The result of an application's rules for a request.
@@ -33,8 +33,8 @@ impl Ruling {
     /// Applies the rules to a request. The head for the replica must already be in the client's buffer.
     #[inline]
     pub(super) fn apply(client: &mut Client, head: &RequestHead<'_>, app: &App, trusted: &[Network]) -> Self {
-        let settings = app.settings_for(client.plan.as_deref());
-        let rules: &Rules = &settings.rules;
+        let config = app.config_for(client.plan.as_deref());
+        let rules: &Rules = &config.rules;
         if client.affinity.is_some() || !rules.all_redirects().is_empty() {
             client.is_https = client.address.is_https(&head.fields);
         }
@@ -71,7 +71,7 @@ impl Ruling {
             && let Some(ip) = origin_ip()
             && !is_one_of(&rules.rate_limit_exempt, ip)
         {
-            let bucket = limit.bucket(settings.handling.rate_limit_scope.as_ref().unwrap_or(&app.name), ip);
+            let bucket = limit.bucket(config.handling.rate_limit_scope.as_ref().unwrap_or(&app.name), ip);
             return Self::Limited(bucket);
         }
         Self::Admitted
@@ -96,7 +96,7 @@ pub(super) fn edit_response(
     {
         replica_redirects::rewrite(&mut head, client, app, replica);
     }
-    let rules = app.settings_for(plan).rules.all_response_headers();
+    let rules = app.config_for(plan).rules.all_response_headers();
     if !rules.is_empty() {
         let is_private = plan.is_some_and(|plan| plan.replaces_file);
         let is_substitute =
@@ -105,11 +105,11 @@ pub(super) fn edit_response(
         head.apply_to_response(rules, client.saved_values(), is_substitute);
     }
     if let Some(affinity) = client.affinity
-        && let Some(cookie) = &app.settings.rules.cookie
+        && let Some(cookie) = &app.config.rules.cookie
         && let Some(replica) = view.replica(index)
         && !affinity.is_for(replica)
     {
-        let moved = affinity.moved_to(replica, &app.settings.config.driver);
+        let moved = affinity.moved_to(replica, &app.config.replicas.driver);
         cookie.write(&app.name, moved, client.is_https, &mut head);
     }
 }

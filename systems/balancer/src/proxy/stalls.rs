@@ -1,7 +1,7 @@
 //! Keeps stalled transfers from using up a replica's limit on requests in flight.
 //!
 //! A request is *stalled* if its upload is incomplete or its download waits for the client, and the transfer has hardly
-//! advanced for a second. Up to `Settings::stalled_max` such requests do not count towards a replica's limit. A request
+//! advanced for a second. Up to `BalancingConfig::stalled_max` such requests do not count towards a replica's limit. A request
 //! that only waits for the replica's response head always counts.
 //!
 //! A request can be recognized as stalled only after it was sent, so the queue may hold many more that will stall. Their number

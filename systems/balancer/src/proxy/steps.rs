@@ -12,7 +12,7 @@ use super::error_responses::OwnResponse;
 use super::guarding::Verdict;
 use super::plan::{FileRequest, Job, Plan, RequestKey, Script};
 use super::request_values::RequestValues;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::message::Context;
 use crate::rules::HeadEditor;
 use crate::selection::{Routes, Selection};
@@ -35,9 +35,9 @@ impl Plan {
         client: &Client,
         app: &App,
     ) -> Self {
-        let settings = routes.settings(selection.route);
-        let handling = &settings.handling;
-        let trusted = &app.settings.config.trusted_proxies;
+        let config = routes.config(selection.route);
+        let handling = &config.handling;
+        let trusted = &app.config.traffic.trusted_proxies;
         let prefix = selection.rewritten.as_ref().map_or(&*app.stripped, |(_, prefix)| prefix);
         let inner_path = routes.inner_path(&selection);
         let script = handling
@@ -45,7 +45,7 @@ impl Plan {
             .as_ref()
             .map(|fastcgi| Script::new(fastcgi, &inner_path, prefix, head, &client.address, trusted));
         // FastCGI needs the length of a body in advance. A gRPC call may be a stream in both directions.
-        let is_call = client.is_grpc && (settings.replica_http2 || handling.other_app.is_some());
+        let is_call = client.is_grpc && (config.replicas.has_http2 || handling.other_app.is_some());
         let must_buffer = (script.is_some() && client.is_chunked) || (handling.buffers_requests && !is_call);
         let negotiates = handling.compresses || handling.files.is_some();
         let values = RequestValues {
@@ -60,7 +60,7 @@ impl Plan {
                 .files
                 .as_ref()
                 .map(|files| FileRequest::new(files, handling.rewrite.as_ref(), inner_path, head)),
-            settings: settings.clone(),
+            config: config.clone(),
             routes: routes.clone(),
             selection,
             app: client.app,
@@ -74,7 +74,7 @@ impl Plan {
             found: None,
             replaces_file: false,
             sends_fallback: false,
-            values: values.for_response(settings),
+            values: values.for_response(config),
             script,
             must_buffer,
             expects_continue: head.expects_continue,
@@ -153,7 +153,7 @@ impl Proxy {
             self.reject(conn, 400, BAD_PATH, cx);
             return false;
         };
-        let handling = &routes.settings(selection.route).handling;
+        let handling = &routes.config(selection.route).handling;
         let guards = core::mem::take(&mut selection.guards);
         self.next_ticket += 1;
         let mut plan = Box::new(Plan::new(
@@ -183,8 +183,8 @@ impl Proxy {
             entry.request_id.clone_from(&plan.request_id);
         }
         client.plan = Some(plan);
-        let body_max = handling.body_max.unwrap_or(self.config.limits.body_max);
-        client.body = Body::new(head.framing, Limits { body_max, ..self.config.limits });
+        let body_max = handling.body_max.unwrap_or(self.config.traffic.limits.body_max);
+        client.body = Body::new(head.framing, Limits { body_max, ..self.config.traffic.limits });
         if admission.is_err() && handling.fixed.as_ref().is_some_and(|fixed| fixed.status == 404) {
             self.send_refusal(conn, 404, wire::http::reason(404), cx);
         } else if let Err((status, message)) = admission {
@@ -212,7 +212,7 @@ impl Proxy {
     pub(super) fn proceed(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(plan) = client.plan.as_deref_mut() else { return self.gather_or_place(conn, cx) };
-        let handling = &plan.settings.handling;
+        let handling = &plan.config.handling;
         let key = plan.key;
         if let Some(bucket) = plan.buckets.pop() {
             self.request_token(conn, bucket, cx);
@@ -221,8 +221,8 @@ impl Proxy {
         } else if let Some((service, request)) = plan.approvals.last().cloned() {
             self.request_approval(key, service, request, cx);
         } else if handling.fixed.is_some() {
-            let (settings, location) = (plan.settings.clone(), plan.selection.location.take());
-            self.send_fixed(conn, &settings, location.as_deref(), cx);
+            let (config, location) = (plan.config.clone(), plan.selection.location.take());
+            self.send_fixed(conn, &config, location.as_deref(), cx);
         } else if let Some(request) = plan.file.take() {
             match plan.found.take() {
                 Some(file) => self.answer_with(conn, &request, file, cx),
@@ -272,17 +272,11 @@ impl Proxy {
     pub(super) fn begin_preparing(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.phase = Phase::Preparing;
-        self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.response, cx);
+        self.set_deadline(conn, cx.now() + self.config_of(conn).timeouts.response, cx);
     }
 
-    fn send_fixed(
-        &mut self,
-        conn: ConnId,
-        settings: &Settings,
-        location: Option<&str>,
-        cx: &mut impl Context,
-    ) {
-        let Some(fixed) = &settings.handling.fixed else { return };
+    fn send_fixed(&mut self, conn: ConnId, config: &Config, location: Option<&str>, cx: &mut impl Context) {
+        let Some(fixed) = &config.handling.fixed else { return };
         let response = match &fixed.content {
             None if fixed.status >= 400 => {
                 self.error_response(conn, fixed.status, wire::http::reason(fixed.status))

@@ -126,7 +126,7 @@ impl Proxy {
     /// Returns the peer that delays the request by reading slowly, if any.
     fn slow_reader(&mut self, conn: ConnId, cx: &impl Context) -> Option<SlowReader> {
         let client = self.clients.get_mut(conn)?;
-        let response = self.apps[client.app].settings_for(client.plan.as_deref()).config.timeouts.response;
+        let response = self.apps[client.app].config_for(client.plan.as_deref()).timeouts.response;
         let (reader, is_replica, span) = match client.phase {
             Phase::Sent => (client.upstream?, true, response),
             Phase::Responding => (conn, false, response),

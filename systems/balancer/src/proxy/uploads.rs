@@ -137,7 +137,7 @@ impl Proxy {
         client.phase = Phase::Buffering;
         client.invite_body(conn, cx);
         client.resume(conn, cx);
-        self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.body, cx);
+        self.set_deadline(conn, cx.now() + self.config_of(conn).timeouts.body, cx);
     }
 
     /// Buffers the received part of a body. Returns false if the body must wait or is malformed.
@@ -166,7 +166,7 @@ impl Proxy {
                 return false;
             }
         }
-        let (key, timeout) = (plan.key, plan.settings.config.timeouts.body);
+        let (key, timeout) = (plan.key, plan.config.timeouts.body);
         self.set_deadline(conn, cx.now() + timeout, cx);
         self.continue_buffering(key, cx);
         true

@@ -197,7 +197,7 @@ impl Proxy {
         if reason == DisconnectReason::TimedOut {
             self.report_limit(client, "could not reach its replica", "--connect-timeout", cx);
         }
-        let health = &self.apps[self.pools[pool].app].settings.config.health;
+        let health = &self.apps[self.pools[pool].app].config.health;
         if let Some(replica) = self.pools[pool].view.replica(instance.index)
             && replica.shared.failures.on_connect_failed(health)
         {
@@ -214,7 +214,7 @@ impl Proxy {
         client.upstream = None;
         client.attempts -= 1;
         // Another replica may have an idle connection or a free port.
-        if client.affinity.is_none() && self.apps[client.app].settings.config.key == KeyFrom::RequestId {
+        if client.affinity.is_none() && self.apps[client.app].config.balancing.key == KeyFrom::RequestId {
             client.key = Key::random(&mut self.rng);
         }
         self.starve(to, Step::Placement, cx);
@@ -222,7 +222,7 @@ impl Proxy {
 
     /// Counts a replica's consecutive 5xx responses. At the configured limit, the replica is reported to core 0 as failing.
     pub(super) fn count_response(&mut self, pool: PoolId, index: ReplicaIndex, is_error: bool) {
-        let health = &self.apps[self.pools[pool].app].settings.config.health;
+        let health = &self.apps[self.pools[pool].app].config.health;
         if health.eject_after_5xx > 0
             && let Some(replica) = self.pools[pool].view.replica(index)
             && replica.shared.failures.on_response(is_error, health)
@@ -398,7 +398,7 @@ impl Proxy {
 
     /// Returns the fingerprint of a pool's current TLS settings.
     pub(super) fn trust_of(&self, pool: PoolId) -> u64 {
-        self.apps[self.pools[pool].app].settings.replica_trust.fingerprint
+        self.apps[self.pools[pool].app].config.replicas.trust.fingerprint
     }
 
     fn finish_request(
@@ -467,8 +467,8 @@ impl Proxy {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         let (to, was_connected) = (upstream.client, upstream.is_connected);
         let pool = upstream.pool;
-        let settings = &self.apps[self.pools[pool].app].settings;
-        let has_sessions = settings.config.key.identifies_client() || settings.rules.cookie.is_some();
+        let config = &self.apps[self.pools[pool].app].config;
+        let has_sessions = config.balancing.key.identifies_client() || config.rules.cookie.is_some();
         let keeps_replica = upstream.is_reused && has_sessions;
         let replica = self.pools[pool].view.replica(upstream.replica.index);
         let is_stopped = replica.is_some_and(|replica| replica.is_stopped);

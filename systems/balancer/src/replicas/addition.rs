@@ -4,7 +4,7 @@
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry, taken_names};
 use crate::control::{self, ControlError, ReplicaSelection, Requester};
-use crate::message::{HTTP2_PREFIX, ReplicaChange};
+use crate::message::{Endpoint, ReplicaChange};
 use machine::{Address, Instant, Now};
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl ReplicaRegistry {
         }
         let slots_left = self.slots_left();
         let taken = taken_names(&self.replicas);
-        let hostnames = control::add(selection, &taken, slots_left, now.wall, &mut self.names)?;
+        let hostnames = control::names_to_add(selection, &taken, slots_left, now.wall, &mut self.names)?;
         let number = self.begin_addition(requester);
         for name in &hostnames {
             self.insert(name, Some(number), now.at);
@@ -112,14 +112,12 @@ impl ReplicaRegistry {
 
     pub(super) fn send_join(&mut self, index: usize, is_warm: bool) {
         let replica = &self.replicas[index];
-        let mut address = replica.reached_at().map(|address| address.to_string()).unwrap_or_default();
-        if let Some(tls) = self.tls_of(replica.instance) {
-            address = format!("{address}\0{}", tls.server_name);
-        }
-        if self.has_http2 {
-            address.insert_str(0, HTTP2_PREFIX);
-        }
-        let change = ReplicaChange::Join { name: replica.name.to_string(), address, is_warm };
+        let endpoint = Endpoint {
+            address: replica.reached_at().expect("a replica that has passed a health check has an address"),
+            server_name: self.tls_of(replica.instance).map(|tls| tls.server_name),
+            is_http2: self.has_http2,
+        };
+        let change = ReplicaChange::Join { name: replica.name.to_string(), endpoint, is_warm };
         self.actions.push(Action::SendChange(replica.instance, change));
     }
 
@@ -134,8 +132,10 @@ impl ReplicaRegistry {
             let is_new = replica.addition == Some(number);
             // An added host name may have resolved to several addresses. The replicas at all of those addresses are removed.
             let is_further = addresses.iter().any(|written| replica.is_at(written));
-            let is_configured =
-                replica.written.as_ref().is_some_and(|written| self.config.driver.has_address(written));
+            let is_configured = replica
+                .written
+                .as_ref()
+                .is_some_and(|written| self.config.replicas.driver.has_address(written));
             if is_new {
                 replica.addition = None;
             }

@@ -31,7 +31,7 @@ impl ReplicaRegistry {
             self.actions.push(Action::CancelProbes(replica.instance));
             self.on_check_failed(index, failure, now);
         } else if replica.checks.is_due(now) {
-            let deadline = now + self.health_timeout;
+            let deadline = now + self.config.health.timeout;
             // The connect deadline is later than the check's deadline, so a timeout is always detected by this function
             // before the connection attempt itself times out.
             self.actions.push(Action::CheckHealth(replica.instance, address, deadline + config.interval));
@@ -203,7 +203,7 @@ impl ReplicaRegistry {
     fn mark_unhealthy(&mut self, index: usize, failure: &CheckFailure, has_timed_out: bool, now: Instant) {
         let mut why = failure.to_string();
         if has_timed_out {
-            why = format!("{why} within {} s (--health-timeout)", self.health_timeout.as_secs_f64());
+            why = format!("{why} within {} s (--health-timeout)", self.config.health.timeout.as_secs_f64());
         }
         let state = ReplicaState::Unhealthy { is_busy: has_timed_out && !self.is_idle(index) };
         let replica = &mut self.replicas[index];
@@ -222,7 +222,7 @@ impl ReplicaRegistry {
 
     /// Returns when an unhealthy replica is due to be restarted, or `None` if it will not be restarted.
     pub(super) fn restart_due(&self, replica: &Replica) -> Option<Instant> {
-        self.restart_after.filter(|_| !self.is_static()).map(|after| replica.since + after)
+        self.config.health.restart_after.filter(|_| !self.is_static()).map(|after| replica.since + after)
     }
 
     /// Restarts a replica that has been unhealthy for too long. A static replica cannot be restarted, so instead the cores
@@ -230,12 +230,12 @@ impl ReplicaRegistry {
     pub(super) fn check_unhealthy(&mut self, index: usize, now: Instant) {
         let replica = &self.replicas[index];
         if self.restart_due(replica).is_some_and(|due| due <= now) {
-            let seconds = self.restart_after.unwrap_or_default().as_secs_f64();
+            let seconds = self.config.health.restart_after.unwrap_or_default().as_secs_f64();
             let name = &replica.name;
             let message =
                 format!("restarting {name}, which has been unhealthy for {seconds} s (--restart-after)");
             self.actions.push(Action::Warn(message));
-            self.drain_and_stop(index, self.unhealthy_drain.or(Some(self.config.timeouts.drain)), now);
+            self.drain_and_stop(index, Some(self.config.timeouts.unhealthy_drain), now);
         } else if self.is_static()
             && replica.state == (ReplicaState::Unhealthy { is_busy: false })
             && self.is_idle(index)

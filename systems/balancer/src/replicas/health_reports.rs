@@ -76,7 +76,7 @@ impl ReplicaRegistry {
             reasons.push(format!("{} {why}", replica.name));
         }
         match self.listed().count() {
-            0 if self.is_incomplete => reasons.push("the application is not started".to_owned()),
+            0 if self.config.is_incomplete => reasons.push("the application is not started".to_owned()),
             0 => reasons
                 .push("there are no replicas; use /add, or `balancer scale` for an application".to_owned()),
             count if count > NAMED_MAX => reasons.push(format!("and {} more", count - NAMED_MAX)),

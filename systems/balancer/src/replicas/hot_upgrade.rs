@@ -12,11 +12,11 @@
 use super::replica::{Replica, ReplicaState};
 use super::static_addresses::ExportedAddresses;
 use super::{Action, ReplicaRegistry};
-use crate::config::Driver;
+use crate::config::{Driver, parse_address};
 use crate::control::ControlRequest;
-use crate::message::{ReplicaChange, parse_address};
+use crate::message::ReplicaChange;
 use crate::replica_id::ReplicaIndex;
-use machine::{Address, ChildId, Instant, Now};
+use machine::{ChildId, Instant, Now};
 use serde::{Deserialize, Serialize};
 
 /// The progress of a hot upgrade.
@@ -39,7 +39,7 @@ struct ExportedState {
     /// Present only for static replicas, which are external servers that the balancer does not start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     addresses: Option<ExportedAddresses>,
-    #[serde(default)]
+    /// Present only for replicas that the balancer starts.
     initial_replicas: Option<usize>,
     /// Whether the exporting process may still share the replicas with its own predecessor.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
@@ -65,9 +65,7 @@ struct ExportedReplica {
     child: Option<u64>,
     container: Option<String>,
     ejections: u32,
-    /// The fingerprint of the settings with which the replica was started. Earlier versions of the balancer do not export
-    /// it, and their replicas are assumed to have the current settings.
-    #[serde(default)]
+    /// The fingerprint of the settings with which the replica was started. Without it, the replica counts as up to date.
     started_with: Option<u64>,
 }
 
@@ -164,11 +162,17 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
+    /// Whether `state` is the state of one registry, in a format that is supported.
+    pub(crate) fn can_import(state: &[u8]) -> bool {
+        serde_json::from_slice::<ExportedState>(state)
+            .is_ok_and(|state| state.addresses.is_some() || state.initial_replicas.is_some())
+    }
+
     /// Imports the state of the previous process. Malformed state is ignored, and new replicas are started instead.
     pub(crate) fn import_state(&mut self, state: &[u8]) {
         let Ok(state) = serde_json::from_slice::<ExportedState>(state) else { return };
         self.ids.skip_to(state.last_id);
-        self.rollout.initial_replicas = state.initial_replicas.unwrap_or(self.config.replicas);
+        self.rollout.initial_replicas = state.initial_replicas.unwrap_or(self.config.replicas.count);
         self.rollout.has_earlier_predecessor = state.has_predecessor;
         let children: Vec<u64> = state.replicas.iter().filter_map(|replica| replica.child).collect();
         for (index, replica) in (0..).zip(state.replicas) {
@@ -178,7 +182,7 @@ impl ReplicaRegistry {
         self.import_addresses(state.addresses);
         // If the previous balancer ran replicas as processes and this balancer uses another `Driver` (containers or static replicas), the
         // replica processes are adopted only so that they can be stopped.
-        if !matches!(self.config.driver, Driver::Process { .. }) {
+        if !matches!(self.config.replicas.driver, Driver::Process { .. }) {
             for child in children {
                 let replica = self.insert("a replica of the previous driver", None, Instant::ZERO);
                 replica.child = Some(ChildId(child));
@@ -192,16 +196,12 @@ impl ReplicaRegistry {
     /// Converts an exported replica. If the previous process ran the replica with a different driver, the replica is
     /// started again with the configured driver.
     fn imported(&self, exported: ExportedReplica, index: ReplicaIndex) -> Replica {
-        let mut address = exported.address.as_deref().map(parse_address);
+        let address = exported.address.as_deref().map(parse_address);
         let mut replica = Replica::new(&exported.name, index, None, Instant::ZERO);
-        let was_started = exported.child.is_some() || exported.container.is_some();
-        if self.is_static() && !was_started {
-            replica.written = exported.written.as_deref().map(parse_address).or_else(|| address.clone());
-            // An earlier version of the balancer may export a host name as the address, because it resolves the name for
-            // each connection. Discard such an address, so that the replica gets one from a DNS lookup.
-            address = address.filter(|address| !matches!(address, Address::Name(..)));
+        if self.is_static() {
+            replica.written = exported.written.as_deref().map(parse_address);
         }
-        let still_runs = match &self.config.driver {
+        let still_runs = match &self.config.replicas.driver {
             Driver::Process { .. } => exported.child.is_some(),
             Driver::Docker(_) => exported.container.is_some(),
             Driver::Static(_) => replica.written.is_some(),
@@ -229,7 +229,8 @@ impl ReplicaRegistry {
         let start = self.config.timeouts.start;
         let drained_at = now + self.config.timeouts.drain;
         self.rollout.begins_at = Some(drained_at);
-        self.rollout.predecessor_ends_at = Some(drained_at.max(now + self.upgrade_drain));
+        self.rollout.predecessor_ends_at =
+            Some(drained_at.max(now + self.config.timeouts.upgrade_drain.unwrap_or_default()));
         for index in 0..self.replicas.len() {
             let replica = &mut self.replicas[index];
             replica.since = now;

@@ -36,7 +36,7 @@ impl ReplicaRegistry {
             .map(|replica| &*replica.name)
             .collect();
         let mut removed: Vec<Address> = Vec::new();
-        for name in control::remove(selection, &listed, &mut self.names)? {
+        for name in control::names_to_remove(selection, &listed, &mut self.names)? {
             if let Some(index) = self.find_listed(&name) {
                 removed.extend(self.replicas[index].written.clone());
                 self.drain(index, now);
@@ -122,7 +122,7 @@ impl ReplicaRegistry {
 
     pub(super) fn room_to_stop(&self) -> usize {
         let stopping = self.replicas.iter().filter(|replica| replica.state.is_stopping()).count();
-        self.config.start_batch.saturating_sub(stopping)
+        self.config.replicas.start_batch.saturating_sub(stopping)
     }
 
     /// Reports that the Docker Engine had to kill a container, if it belongs to this registry.

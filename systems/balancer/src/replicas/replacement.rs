@@ -62,7 +62,7 @@ impl ReplicaRegistry {
         replica.child = None;
         replica.container = None;
         match replica.state {
-            ReplicaState::Starting { .. } if !has_run || self.role != Role::Replicas => {
+            ReplicaState::Starting { .. } if !has_run || self.config.role != Role::Replicas => {
                 self.on_start_failed(index, why, now)
             }
             ReplicaState::Starting { .. } => {
@@ -153,7 +153,7 @@ impl ReplicaRegistry {
             self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Leave));
         }
         if let Some(child) = replica.child {
-            self.actions.push(Action::Signal(child, self.config.stop_signal));
+            self.actions.push(Action::Signal(child, self.config.replicas.stop_signal));
             replica.enter(ReplicaState::Stopping { until }, now);
         } else if replica.container.is_some() {
             self.remove_container(index, mode, now);

@@ -32,10 +32,10 @@ impl Rollout {
     pub(super) fn new(config: &Config) -> Self {
         // A hot upgrade compares fingerprints from different versions of the balancer. Do not change the JSON that is
         // hashed here, or the upgrade will restart every replica.
-        let settings = match &config.driver {
+        let settings = match &config.replicas.driver {
             Driver::Process { command, ports } => json!([command, ports]),
             Driver::Docker(Docker { socket, image, network, port, label, seccomp }) => {
-                json!([socket, image, network, port, label, seccomp, config.stop_signal as u8])
+                json!([socket, image, network, port, label, seccomp, config.replicas.stop_signal as u8])
             }
             Driver::Static(_) => json!(null),
         };
@@ -45,7 +45,7 @@ impl Rollout {
             begins_at: None,
             predecessor_ends_at: None,
             has_earlier_predecessor: false,
-            initial_replicas: config.replicas,
+            initial_replicas: config.replicas.count,
         }
     }
 
@@ -100,13 +100,13 @@ impl ReplicaRegistry {
     }
 
     fn unapplied_to_replicas(&self) -> impl Iterator<Item = String> + use<> {
-        let (wanted, listed) = (self.config.replicas, self.listed().count());
+        let (wanted, listed) = (self.config.replicas.count, self.listed().count());
         let has_other_count =
             !self.is_static() && wanted != self.rollout.initial_replicas && wanted != listed;
         let count = has_other_count.then(|| {
             format!("replicas = {wanted} applies only at startup, and {listed} exist now; use /add and /rm to change the number")
         });
-        let options = match self.config.driver {
+        let options = match self.config.replicas.driver {
             Driver::Docker(_) => "Docker options or stop-signal",
             Driver::Process { .. } | Driver::Static(_) => "replica-command or replica-ports",
         };

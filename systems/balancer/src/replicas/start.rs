@@ -33,9 +33,9 @@ impl ReplicaRegistry {
         replica.checks.schedule(now);
         replica.check_failure = None;
         replica.started_with = Some(self.rollout.fingerprint);
-        match &self.config.driver {
+        match &self.config.replicas.driver {
             // Nothing connects to a worker, so its address is empty.
-            Driver::Process { .. } if self.role != Role::Replicas => {
+            Driver::Process { .. } if self.config.role != Role::Replicas => {
                 self.spawn(index, Address::Unix("".into()), 0, now)
             }
             Driver::Process { .. } => match socket {
@@ -55,7 +55,7 @@ impl ReplicaRegistry {
     }
 
     fn check_next_port(&mut self, index: usize, tried: u16, now: Instant) {
-        let Driver::Process { ports: (first, last), .. } = self.config.driver else { return };
+        let Driver::Process { ports: (first, last), .. } = self.config.replicas.driver else { return };
         if tried >= PORTS_TRIED_MAX {
             let why = format!("found no free port between {first} and {last} in {tried} tries");
             return self.on_start_failed(index, &why, now);
@@ -98,7 +98,7 @@ impl ReplicaRegistry {
     pub(super) fn start_timeout_reason(&self, index: usize, now: Instant) -> String {
         let limit = self.config.timeouts.start;
         let replica = &self.replicas[index];
-        if matches!(self.config.driver, Driver::Docker(_)) && replica.container.is_none() {
+        if matches!(self.config.replicas.driver, Driver::Docker(_)) && replica.container.is_none() {
             return CheckFailure::DidNot("get a running container from the engine".to_owned()).within(limit);
         }
         let unanswered = replica.reached_at().filter(|_| replica.checks.elapsed(now) >= UNANSWERED_MIN);
@@ -107,7 +107,7 @@ impl ReplicaRegistry {
             .or_else(|| replica.check_failure.clone())
             .unwrap_or_else(|| CheckFailure::DidNot("answer".to_owned()));
         let why = failure.within(limit);
-        match (&self.config.driver, failure) {
+        match (&self.config.replicas.driver, failure) {
             (Driver::Process { command, .. }, CheckFailure::DidNot(_))
                 if self.socket_directory.is_none()
                     && !command.iter().any(|word| word.contains("{port}") || word.contains("PORT")) =>

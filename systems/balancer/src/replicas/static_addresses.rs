@@ -10,15 +10,15 @@
 
 use super::{ReplicaRegistry, taken_names};
 use crate::config::Driver;
+use crate::config::parse_address;
 use crate::control::{self, ControlError, ReplicaSelection, Requester, replica_names};
-use crate::message::parse_address;
 use machine::{Address, Instant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The address state that is exported in a hot upgrade.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct ExportedAddresses {
     /// The addresses in the configuration.
     configured: Vec<String>,
@@ -28,7 +28,7 @@ pub(super) struct ExportedAddresses {
 
 impl ReplicaRegistry {
     pub(crate) fn is_static(&self) -> bool {
-        matches!(self.config.driver, Driver::Static(_))
+        matches!(self.config.replicas.driver, Driver::Static(_))
     }
 
     /// Adds a replica for each address that is in `after` but not in `before`.
@@ -124,7 +124,7 @@ impl ReplicaRegistry {
     }
 
     pub(super) fn export_addresses(&self) -> Option<ExportedAddresses> {
-        let Driver::Static(configured) = &self.config.driver else { return None };
+        let Driver::Static(configured) = &self.config.replicas.driver else { return None };
         let names = self.watched_names.iter();
         Some(ExportedAddresses {
             configured: configured.iter().map(ToString::to_string).collect(),
@@ -132,18 +132,12 @@ impl ReplicaRegistry {
         })
     }
 
-    /// Applies configuration changes to the imported replicas. Earlier versions of the balancer export no address state. In
-    /// that case, the previous configuration is inferred from the imported replicas.
+    /// Applies configuration changes to the imported replicas. `exported` is `None` if the previous process had another driver.
     pub(super) fn import_addresses(&mut self, exported: Option<ExportedAddresses>) {
-        let Driver::Static(after) = &self.config.driver else { return };
+        let Driver::Static(after) = &self.config.replicas.driver else { return };
         let after = after.clone();
         self.replicas.retain(|replica| replica.written.is_some());
-        let exported = exported.unwrap_or_else(|| {
-            let written = self.replicas.iter().filter_map(|replica| replica.written.as_ref());
-            let configured: Vec<String> = written.map(ToString::to_string).collect();
-            let names = configured.iter().map(|written| (written.clone(), Vec::new())).collect();
-            ExportedAddresses { configured, names }
-        });
+        let exported = exported.unwrap_or_default();
         for (written, addresses) in exported.names {
             self.watch_name(&parse_address(&written), addresses, Instant::ZERO);
         }
@@ -166,7 +160,7 @@ mod tests {
     fn registry(addresses: &[&str]) -> ReplicaRegistry {
         let here: SocketAddr = "127.0.0.1:1".parse().unwrap();
         let driver = Driver::Static(addresses.iter().map(|text| parse_address(text)).collect());
-        ReplicaRegistry::new(&Config::new(here.into(), here.into(), driver).into(), 1, &Seed::new(1))
+        ReplicaRegistry::new(&Config::new(here.into(), here.into(), driver), 1, &Seed::new(1))
     }
 
     /// Simulates all actions: every check passes, and every name resolves to one address.
@@ -227,25 +221,5 @@ mod tests {
             request(&mut registry, ControlAction::Add, &body);
             assert_eq!(registry.names().count(), expected);
         }
-    }
-
-    #[test]
-    fn replicas_from_an_earlier_version_count_as_configured() {
-        let replica = |name: &str, at: &str| {
-            format!(
-                r#"{{"name":"{name}","life":1,"standing":"Serving","at":"{at}","child":null,"container":null,"ejections":0}}"#
-            )
-        };
-        let (first, second) = (replica("Server-1", "10.0.0.1:80"), replica("Server-2", "10.0.0.2:80"));
-        let mut new = registry(&["10.0.0.2:80", "10.0.0.3:80"]);
-        new.import_state(format!(r#"{{"lives":2,"replicas":[{first},{second}]}}"#).as_bytes());
-        assert_eq!(new.names().collect::<Vec<_>>(), ["Server-1", "Server-2", "Server-3"]);
-        new.begin(Instant::ZERO);
-        execute(&mut new);
-        assert_eq!(
-            new.names().collect::<Vec<_>>(),
-            ["Server-2", "Server-3"],
-            "the obsolete replica should be removed once others serve"
-        );
     }
 }

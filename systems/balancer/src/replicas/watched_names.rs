@@ -59,7 +59,7 @@ impl ReplicaRegistry {
         if self.has_exported() {
             return;
         }
-        let (replicas, driver) = (&self.replicas, &self.config.driver);
+        let (replicas, driver) = (&self.replicas, &self.config.replicas.driver);
         // Only the names that are due are examined, because each health check leads here.
         self.watched_names.retain(|name| {
             name.next_lookup.is_none_or(|at| at > now)
@@ -110,7 +110,8 @@ impl ReplicaRegistry {
     ) -> Option<(Box<str>, Vec<IpAddr>)> {
         let index = self.watched_names.iter().position(|name| name.ticket == ticket)?;
         let pause_max = if found.is_ok() { Duration::MAX } else { RETRY_INTERVAL };
-        self.watched_names[index].next_lookup = Some(now + self.config.resolve_interval.min(pause_max));
+        self.watched_names[index].next_lookup =
+            Some(now + self.config.replicas.resolve_interval.min(pause_max));
         if self.has_exported() {
             return None;
         }
@@ -147,7 +148,8 @@ impl ReplicaRegistry {
         let interrupted: Vec<IpAddr> =
             own().filter(|replica| replica.presence != Presence::Unbroken).filter_map(Replica::ip).collect();
         // A name that was removed from the configuration can only lose addresses.
-        let is_wanted = self.config.driver.has_address(&written) || own().any(|replica| !replica.is_obsolete);
+        let is_wanted =
+            self.config.replicas.driver.has_address(&written) || own().any(|replica| !replica.is_obsolete);
         let (new, dropped) = name.host.update(answer, &interrupted, now);
         for address in new.iter().filter(|_| is_wanted) {
             self.add_address_of(&written, Address::Ip(SocketAddr::new(*address, port)), now);
@@ -203,7 +205,7 @@ impl ReplicaRegistry {
             replica.address = Some(address);
             return replica.checks.schedule(now);
         }
-        let name = if self.config.driver.has_address(written) {
+        let name = if self.config.replicas.driver.has_address(written) {
             self.free_name(1, replica_names::initial)
         } else {
             self.free_name(2, |number| format!("{written}-{number}"))

@@ -105,7 +105,7 @@ impl<'a> Scheme<'a> {
 ///
 /// # Errors
 /// Returns a message that names the line.
-pub fn validate(file: &Path) -> Result<(), String> {
+pub fn validate_password_file(file: &Path) -> Result<(), String> {
     match entries(&read(file).map_err(|error| error.to_string())?)
         .find(|(_, _, hash)| Scheme::of(hash).is_none())
     {
@@ -138,14 +138,22 @@ pub(crate) fn verify(
 }
 
 fn read(file: &Path) -> io::Result<String> {
-    match links::read(file, Purpose::Configure, FILE_KIB_MAX) {
-        Err(error) if is_shortage(&error) => Err(error),
-        Err(error) => Err(io::Error::other(format!("cannot read {}: {error}", file.display()))),
-        Ok(bytes) if bytes.contains(&0) => {
-            Err(io::Error::other(format!("{} is binary or UTF-16; save it as UTF-8", file.display())))
-        }
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').replace("\r\n", "\n")),
+    let bytes = match links::read(file, Purpose::Configure, FILE_KIB_MAX) {
+        Ok(bytes) => bytes,
+        Err(error) if is_shortage(&error) => return Err(error),
+        Err(error) => return Err(io::Error::other(format!("cannot read {}: {error}", file.display()))),
+    };
+    let text = encoding_rs::UTF_8.decode(&bytes).0.replace("\r\n", "\n");
+    let is_undecodable = |field: &str| field.contains([char::REPLACEMENT_CHARACTER, '\0']);
+    if let Some((line, ..)) =
+        entries(&text).find(|(_, user, hash)| is_undecodable(user) || is_undecodable(hash))
+    {
+        return Err(io::Error::other(format!(
+            "{} (line {line}): the text is not UTF-8; save it as UTF-8",
+            file.display()
+        )));
     }
+    Ok(text)
 }
 
 /// Returns the line number, the name and the hash of each entry.

@@ -17,7 +17,6 @@ const SHARED_CACHE_HEADERS: [&str; 3] = ["cdn-cache-control", "surrogate-control
 
 /// The `SameSite` attribute of a cookie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SameSite {
     /// Browsers send the cookie with the site's own requests, and when a visitor follows a link to the site.
     Lax,

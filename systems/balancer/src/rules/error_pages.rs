@@ -41,13 +41,8 @@ impl Rules {
         html.replace("{{status}}", &status.to_string())
             .replace("{{reason}}", reason(status))
             .replace("{{advice}}", advice)
-            .replace("{{message}}", &escape(message))
+            .replace("{{message}}", &html_escape::encode_quoted_attribute(message))
     }
-}
-
-fn escape(text: &str) -> String {
-    let entities = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&quot;"), ('\'', "&#39;")];
-    entities.into_iter().fold(text.to_owned(), |text, (special, entity)| text.replace(special, entity))
 }
 
 /// Whether an `Accept` header ranks HTML above JSON. Wildcards do not count, because curl and `fetch` send `*/*`.
@@ -74,6 +69,6 @@ mod tests {
     #[test]
     fn markup_and_placeholders_in_a_message_stay_text() {
         let page = Rules::default().error_page(502, "<b a='\"'>&{{status}}");
-        assert!(page.contains("Error 502: &lt;b a=&#39;&quot;&#39;&gt;&amp;{{status}}"), "{page}");
+        assert!(page.contains("Error 502: &lt;b a=&#x27;&quot;&#x27;&gt;&amp;{{status}}"), "{page}");
     }
 }

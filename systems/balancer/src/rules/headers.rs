@@ -92,7 +92,6 @@ impl HeaderRule {
     }
 
     /// Whether the rule sets `Host`.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_for_host(&self) -> bool {
         self.name.eq_ignore_ascii_case("host")

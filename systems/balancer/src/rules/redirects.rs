@@ -4,10 +4,13 @@
 //! mark, and a path never begins with two slashes, so a crafted request cannot cause a redirect to another site.
 
 use crate::routing::{Route, prefixes_of};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use wire::http::{RequestHead, is_host};
 
+/// A `Location` has escapes for all bytes outside visible ASCII, and for the backslash, which browsers read as a slash.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'\\');
 const STATUSES: [u16; 5] = [301, 302, 303, 307, 308];
 /// Unlike 301, status 308 makes clients keep the method and the body.
 const DEFAULT_STATUS: u16 = 308;
@@ -115,14 +118,7 @@ impl FromStr for Redirect {
 }
 
 impl Redirect {
-    /// Whether the route includes the host that the rule matches. A rule without a host applies to every route.
-    #[must_use]
-    pub fn applies_to(&self, route: &Route) -> bool {
-        Self::all_apply_to([self].into_iter(), route)
-    }
-
-    /// Like [`applies_to`](Self::applies_to), but reads the route's hosts only once for all rules.
-    #[doc(hidden)]
+    /// Whether the route includes the hosts that the rules match. A rule without a host applies to every route.
     pub fn all_apply_to<'a>(rules: impl Iterator<Item = &'a Self>, route: &Route) -> bool {
         let hosts: BTreeSet<&str> = route.hosts.iter().map(|host| &**host).collect();
         rules.map(|rule| rule.from.host.as_str()).all(|host| {
@@ -134,15 +130,8 @@ impl Redirect {
         })
     }
 
-    /// Whether the rule causes a redirect loop. It does if its target matches the rule again and is routed to the same
-    /// application. `own` is that application's route, and `all` yields the routes of all applications.
-    #[must_use]
-    pub fn loops_in<'a>(&self, own: &Route, all: impl Iterator<Item = &'a Route>) -> bool {
-        Self::loop_finder(all)(self) == Some(own)
-    }
-
-    /// Returns a function that finds the route in which a rule would cause a loop, without reading all routes again for each rule.
-    #[doc(hidden)]
+    /// Returns a function that finds the route in which a rule would cause a loop. A rule does so if its target matches the rule again
+    /// and is routed to the same application. `all` yields the routes of all applications.
     pub fn loop_finder<'a>(all: impl Iterator<Item = &'a Route>) -> impl Fn(&Self) -> Option<&'a Route> {
         let mut owners = BTreeMap::<&str, BTreeMap<&[u8], &Route>>::new();
         for route in all {
@@ -202,15 +191,6 @@ fn split_port(authority: &str) -> (&str, &str) {
     authority.split_at(host.unwrap_or(authority).len())
 }
 
-/// Percent-encodes all bytes outside visible ASCII, and the backslash, which browsers read as a slash.
 fn encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_graphic() && byte != b'\\' {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -72,7 +72,7 @@ impl Rules {
         Joined(&self.shared.redirects.rules, &self.redirects)
     }
 
-    #[doc(hidden)]
+    /// Returns the shared rules for request headers, followed by the own rules.
     #[must_use]
     pub fn all_request_headers(&self) -> Joined<'_, HeaderRule> {
         Joined(&self.shared.request_headers, &self.request_headers)

@@ -216,7 +216,7 @@ impl Routes {
     pub(crate) fn may_run(&self, head: &RequestHead<'_>, selection: &Selection, answer: &Answer<'_>) -> bool {
         let Some(own) = self.mount_of(selection).filter(|mount| mount.runs_scripts) else { return false };
         let route = &self.routes[selection.route];
-        let is_replaced = matches!(route.settings.handling.rewrite, Some(Rewrite::Replace(_)));
+        let is_replaced = matches!(route.config.handling.rewrite, Some(Rewrite::Replace(_)));
         let is_misled = split_script(&selection.path).is_some_and(|(script, info)| {
             !passes_to_scripts(route)
                 && (!is_replaced || file_name(script) == file_name(answer.path))
@@ -271,7 +271,7 @@ fn names_script(route: &InnerRoute, head: &RequestHead<'_>, address: &[u8]) -> b
     let Some((script, _)) = split_script(address) else { return false };
     let stem = script.len() - ".php".len();
     let similar = [&script[..stem], &script[stem - 1..]].concat();
-    route.settings.handling.files.as_ref().is_none_or(|files| files.runs_scripts)
+    route.config.handling.files.as_ref().is_none_or(|files| files.runs_scripts)
         && route.matcher.matches(head, script, Exact)
         && !route.matcher.matches_path(&similar, Exact)
 }

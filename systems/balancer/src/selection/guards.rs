@@ -30,17 +30,17 @@ impl GuardTable {
     /// The last of `routes` stands for the application.
     pub(super) fn new(routes: &[InnerRoute]) -> Self {
         let mut kinds: [Kind; 6] = Default::default();
-        for (index, InnerRoute { settings, .. }) in routes.iter().enumerate() {
+        for (index, InnerRoute { config, .. }) in routes.iter().enumerate() {
             let is_application = index + 1 == routes.len();
-            let access = &settings.handling.access;
+            let access = &config.handling.access;
             let rules = [
                 access.allow.map(|list| Guard::Allow(list.clone().into())),
                 access.deny.map(|list| Guard::Deny(list.clone().into())),
                 access.passwords.map(|file| Guard::Passwords(file.clone())),
                 access.forward_auth.map(|service| Guard::Service(service.clone())),
                 access.internal.map(|()| Guard::Internal),
-                match settings.rules.rate_limit {
-                    _ if !is_application && settings.handling.rate_limit_scope.is_none() => AccessRule::Unset,
+                match config.rules.rate_limit {
+                    _ if !is_application && config.handling.rate_limit_scope.is_none() => AccessRule::Unset,
                     Some(_) => AccessRule::On(Guard::RateLimit(index)),
                     None => AccessRule::Off,
                 },

@@ -18,8 +18,8 @@ pub(super) struct Mount {
 impl Mount {
     fn all(routes: &[InnerRoute], stripped: &[u8]) -> Vec<Self> {
         let mut mounts = Vec::new();
-        for (route, InnerRoute { matcher, settings, .. }) in routes.iter().enumerate() {
-            let handling = &settings.handling;
+        for (route, InnerRoute { matcher, config, .. }) in routes.iter().enumerate() {
+            let handling = &config.handling;
             let (root, runs_scripts) = match (&handling.files, &handling.fastcgi) {
                 (Some(files), _) => (files.directory.root(), files.runs_scripts),
                 (None, Some(fastcgi)) => (fastcgi.root.as_deref().unwrap_or_default().as_ref(), true),

@@ -1,9 +1,10 @@
 //! Tests every balancing algorithm: each replica's share of the keys, how many keys move when a replica leaves, and the
 //! load bounds. The hash ring of `Algorithm::Slots512` is also compared with the tables in `golden/slots512.json`.
 
-use balancer::ReplicaIndex;
-use balancer::balancing::hash_ring::{HashPair, HashRing};
-use balancer::balancing::{Algorithm, ChoiceReason, FULL_WEIGHT, Key, KeyOwners, Load, choose, mean_bound};
+use balancer::{
+    Algorithm, ChoiceReason, FULL_WEIGHT, HashPair, HashRing, Key, KeyOwners, Load, ReplicaIndex, choose,
+    mean_bound,
+};
 use machine::Seed;
 use std::collections::BTreeMap;
 

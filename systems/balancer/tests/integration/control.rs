@@ -1,6 +1,9 @@
 //! Table tests of `/add` and `/rm`. Each case is a request body and its expected result.
 
-use balancer::control::{self, ControlError, ReplicaSelection};
+use balancer::{
+    ControlError, ReplicaSelection, error_body, is_json_type, list_body, names_to_add, names_to_remove,
+    parse_selection,
+};
 use machine::{Seed, WallTime};
 
 const PRESENT: [&str; 3] = ["Server-1", "Server-2", "Server-3"];
@@ -8,9 +11,9 @@ const PRESENT: [&str; 3] = ["Server-1", "Server-2", "Server-3"];
 #[track_caller]
 fn added(body: &str, slots_left: Option<usize>) -> Result<Vec<String>, String> {
     let mut rng = Seed::new(5).stream("names");
-    control::parse(true, body.as_bytes())
+    parse_selection(true, body.as_bytes())
         .and_then(|selection| {
-            control::add(selection, &PRESENT, slots_left, WallTime::from_millis(7), &mut rng)
+            names_to_add(selection, &PRESENT, slots_left, WallTime::from_millis(7), &mut rng)
         })
         .map_err(|ControlError(message)| message)
 }
@@ -18,8 +21,8 @@ fn added(body: &str, slots_left: Option<usize>) -> Result<Vec<String>, String> {
 #[track_caller]
 fn removed(body: &str) -> Result<Vec<String>, String> {
     let mut rng = Seed::new(5).stream("names");
-    control::parse(true, body.as_bytes())
-        .and_then(|selection| control::remove(selection, &PRESENT, &mut rng))
+    parse_selection(true, body.as_bytes())
+        .and_then(|selection| names_to_remove(selection, &PRESENT, &mut rng))
         .map_err(|ControlError(message)| message)
 }
 
@@ -57,7 +60,7 @@ fn add_is_refused_by_the_first_check_that_fails() {
 #[test]
 fn body_without_a_json_content_type_counts_as_empty() {
     let check = |kind: Option<&str>, expected| {
-        assert_eq!(control::is_json_type(kind.map(str::as_bytes)), expected, "{kind:?}");
+        assert_eq!(is_json_type(kind.map(str::as_bytes)), expected, "{kind:?}");
     };
     check(Some("application/json"), true);
     check(Some("Application/JSON; charset=utf-8"), true);
@@ -65,7 +68,7 @@ fn body_without_a_json_content_type_counts_as_empty() {
     check(Some("text/plain"), false);
     check(None, false);
     let empty = Err(ControlError("Payload is empty".into()));
-    assert_eq!(control::parse(false, br#"{"n":1}"#), empty);
+    assert_eq!(parse_selection(false, br#"{"n":1}"#), empty);
 }
 
 #[test]
@@ -77,7 +80,7 @@ fn field_aliases_are_accepted() {
         r#"{"n":"2","hostnames":["S5"]}"#,
         r#"{"n":2.0,"replicas":["S5"],"more":{}}"#,
     ] {
-        assert_eq!(control::parse(true, body.as_bytes()), expected, "{body}");
+        assert_eq!(parse_selection(true, body.as_bytes()), expected, "{body}");
     }
 }
 
@@ -124,11 +127,8 @@ fn rm_removes_named_replicas_and_picks_the_rest_at_random() {
 #[test]
 fn responses_are_compact_and_end_in_a_newline() {
     assert_eq!(
-        control::list_body(&PRESENT),
+        list_body(&PRESENT),
         "{\"message\":{\"N\":3,\"replicas\":[\"Server-1\",\"Server-2\",\"Server-3\"]},\"status\":\"successful\"}\n"
     );
-    assert_eq!(
-        control::error_body("No \"x\""),
-        "{\"message\":\"<Error> No \\\"x\\\"\",\"status\":\"failure\"}\n"
-    );
+    assert_eq!(error_body("No \"x\""), "{\"message\":\"<Error> No \\\"x\\\"\",\"status\":\"failure\"}\n");
 }

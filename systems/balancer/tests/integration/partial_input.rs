@@ -1,15 +1,14 @@
 //! Tests the parsers with input that is split or truncated at every byte offset. The inputs are Docker Engine responses,
 //! heartbeat responses and the bodies of control requests.
 
-use balancer::ReplicaInstance;
-use balancer::config::{Docker, HealthCheck};
-use balancer::control::{self, ReplicaSelection};
-use balancer::docker::{ContainerEvent, Engine, StopMode};
-use balancer::health::{ProbeResult, Probes};
+use balancer::{
+    ContainerEvent, Docker, Engine, HealthCheck, ProbeResult, Probes, ReplicaInstance, ReplicaSelection,
+    StopMode, parse_selection,
+};
 use machine::{Address, ConnId, Input, Instant, Signal};
 use std::time::Duration;
 
-type TestContext = sim::recording_context::RecordingContext<balancer::message::Message>;
+type TestContext = sim::recording_context::RecordingContext<balancer::Message>;
 
 const REPLICA: ReplicaInstance = ReplicaInstance::new(0, 7);
 
@@ -224,10 +223,10 @@ fn port_is_free_only_if_unused_on_both_loopback_addresses() {
 fn truncated_control_body_is_rejected() {
     let whole = br#"{"n":2,"hostnames":["S5","S6"]}"#;
     let expected = ReplicaSelection { count: 2, hostnames: vec!["S5".into(), "S6".into()] };
-    assert_eq!(control::parse(true, whole), Ok(expected));
+    assert_eq!(parse_selection(true, whole), Ok(expected));
     for cut in 0..whole.len() {
-        assert!(control::parse(true, &whole[..cut]).is_err(), "cut at {cut}");
+        assert!(parse_selection(true, &whole[..cut]).is_err(), "cut at {cut}");
     }
     let deep = "[".repeat(100_000);
-    assert!(control::parse(true, deep.as_bytes()).is_err());
+    assert!(parse_selection(true, deep.as_bytes()).is_err());
 }

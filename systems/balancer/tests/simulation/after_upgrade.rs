@@ -1,18 +1,17 @@
 //! Tests the credentials with which a draining balancer forwards control requests to its successor after a hot upgrade.
 
 use super::{ADMIN, at, config, take_head};
-use balancer::config::Driver;
-use balancer::message::{ArchivedMessage, Context, Message};
-use balancer::{Balancer, Settings};
+use balancer::{ArchivedMessage, Balancer, Config, Context, Driver, Message};
 use machine::{
-    ConnId, DisconnectReason, Input, Instant, ListenerId, Listening, NodeId, Opened, Peer, Service, TimerId,
+    ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, NodeId, Opened, Parcel, Peer,
+    Service, TimerId,
 };
 use sim::{Client, Faults, Say, Setup, Simulation};
 use std::time::Duration;
 use web::Tokens;
 
 /// A balancer whose shutdown follows a hot upgrade, which the simulator cannot start by itself.
-struct Upgraded(Balancer<Settings>);
+struct Upgraded(Balancer);
 
 macro_rules! delegate {
     ($(fn $name:ident($($argument:ident: $type:ty),*);)*) => {$(
@@ -23,11 +22,11 @@ macro_rules! delegate {
 }
 
 impl Service for Upgraded {
-    type Config = Settings;
+    type Config = Config;
     type Message = Message;
 
-    fn start(settings: &Settings, cx: &mut impl Context) -> Self {
-        Self(Balancer::start(settings, cx))
+    fn start(config: &Config, cx: &mut impl Context) -> Self {
+        Self(Balancer::start(config, cx))
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
@@ -44,6 +43,7 @@ impl Service for Upgraded {
         fn on_read_closed(conn: ConnId);
         fn on_close(conn: ConnId, reason: DisconnectReason);
         fn on_message(from: Peer, message: &ArchivedMessage);
+        fn on_parcel(from: CoreId, parcel: Parcel);
         fn on_timer(timer: TimerId);
     }
 }
@@ -58,14 +58,13 @@ fn successor(_: Client, input: &mut Vec<u8>, output: &mut Say) {
 
 /// Sends a request with the token `client` across an upgrade, and checks the token that the successor receives.
 #[track_caller]
-fn check(config_tokens: &[&str], settings_tokens: Option<&[&str]>, expected: &str) {
-    let boxed = |tokens: &[&str]| tokens.iter().map(|token| Box::from(*token)).collect();
-    let mut settings = Settings::from(config(Driver::Static(vec![at(80)]), 1));
+fn check(tokens: &[&str], expected: &str) {
+    let mut config = config(Driver::Static(vec![at(80)]), 1);
     // A simulated listener keeps its address while it drains. With port 0, it gets another address than the one that the balancer dials.
-    settings.config.admin = at(0);
-    settings.config.tokens = boxed(config_tokens);
-    settings.tokens = settings_tokens.map(|tokens| Tokens::new(boxed(tokens)));
-    let mut sim = Simulation::<Upgraded>::new(1, Setup::new(settings).cores(1).faults(Faults::none()));
+    config.admin.address = at(0);
+    config.admin.operator_tokens = tokens.iter().map(|token| Box::from(*token)).collect();
+    config.admin.tokens = Tokens::new(config.admin.operator_tokens.clone());
+    let mut sim = Simulation::<Upgraded>::new(1, Setup::new(config).cores(1).faults(Faults::none()));
     let client = sim.connect(NodeId(0), ADMIN);
     sim.send(client, "POST /add HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer client\r\n");
     sim.send(client, "Connection: close\r\nContent-Length: 2\r\n\r\n");
@@ -80,21 +79,7 @@ fn check(config_tokens: &[&str], settings_tokens: Option<&[&str]>, expected: &st
 }
 
 #[test]
-fn forwarded_request_has_a_token_that_the_settings_accept() {
-    check(&[], Some(&["client"]), "client");
-    check(&["replaced"], Some(&["client"]), "client");
-    check(&["first", "client"], None, "first");
-    check(&["first"], Some(&["client", "first"]), "first");
-}
-
-#[test]
-fn a_wrapper_that_forwards_no_parcels_or_transfers_serves_on_several_cores() {
-    let mut settings = Settings::from(config(Driver::Static(vec![at(80)]), 1));
-    settings.config.replica_max = 4;
-    let mut sim = Simulation::<Upgraded>::new(1, Setup::new(settings).cores(4).faults(Faults::none()));
-    sim.serve_at(at(80), successor);
-    sim.run_for(Duration::from_secs(1));
-    for _ in 0..20 {
-        assert_eq!(super::fetch(&mut sim, super::TRAFFIC, "GET", "/", "").0, 200);
-    }
+fn forwarded_request_has_the_first_token_or_else_that_of_the_client() {
+    check(&["first", "client"], "first");
+    check(&[], "client");
 }

@@ -1,15 +1,14 @@
 //! Tests the routing of requests to applications, and random sequences of deploys under load.
 
-use super::{at, config, take_head};
-use balancer::config::{Application, Driver, History, Host, Output, OutputQuery, Route, Run};
-use balancer::{Balancer, Settings};
+use super::{at, take_head};
+use balancer::{Application, Balancer, Config, Driver, History, Host, Output, OutputQuery, Route, Run};
 use machine::NodeId;
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-type Sim = Simulation<Balancer<Settings>>;
+type Sim = Simulation<Balancer>;
 
 const NODE: NodeId = NodeId(0);
 
@@ -47,16 +46,16 @@ fn application(name: &str, host: &str, path: &str, port: u16) -> Application {
     route.hosts.extend((!host.is_empty()).then(|| host.into()));
     route.path = path.into();
     route.strips_path = name == "stripped";
-    let mut config = config(Driver::Static(vec![at(port)]), 1);
+    let mut config = super::config(Driver::Static(vec![at(port)]), 1);
     config.timeouts.start = Duration::from_secs(1);
-    Application::new(name, route, config.into())
+    Application::new(name, route, config)
 }
 
-fn settings(applications: &[Application], disk: &Arc<Disk>) -> Settings {
-    let mut settings = super::sharing(config(Driver::Static(Vec::new()), 0));
-    settings.applications = Some(applications.into());
-    settings.host = Some(disk.clone());
-    settings
+fn config(applications: &[Application], disk: &Arc<Disk>) -> Config {
+    let mut config = super::config(Driver::Static(Vec::new()), 0);
+    config.applications = Some(applications.into());
+    config.host = Some(disk.clone());
+    config
 }
 
 /// Starts a slow replica that responds with its port and the request's target.
@@ -97,7 +96,7 @@ fn requests_are_routed_by_host_and_longest_path() {
         application("anywhere", "", "/status", 5),
         application("numeric", "[::1]", "", 6),
     ];
-    let mut sim = Sim::new(1, Setup::new(settings(&applications, &Arc::default())).faults(Faults::none()));
+    let mut sim = Sim::new(1, Setup::new(config(&applications, &Arc::default())).faults(Faults::none()));
     (1..=6).for_each(|port| serve(&mut sim, port, 200));
     sim.run_for(Duration::from_secs(2));
     let mut check = |host: &str, target: &str, expected: &str| {
@@ -167,7 +166,7 @@ fn only_healthy_and_saved_versions_get_requests_and_no_request_fails() {
         let configured = |port| {
             let mut shop = application("shop", "", "", port);
             shop.saved = disk.saved.lock().expect("the lock is poisoned").clone();
-            settings(&[shop], &disk)
+            config(&[shop], &disk)
         };
         let mut sim = Sim::new(seed, Setup::new(configured(1)).cores(3).faults(Faults::none()));
         serve(&mut sim, 1, 200);

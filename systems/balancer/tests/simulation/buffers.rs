@@ -1,9 +1,7 @@
 //! Tests the buffer budget, which the HTTP/2 layer sets.
 
-use super::{TRAFFIC, at, config, send_request, take_head};
-use balancer::config::Driver;
-use balancer::message::Message;
-use balancer::{Balancer, Http2, Settings};
+use super::{TRAFFIC, at, send_request, take_head};
+use balancer::{Balancer, Config, Driver, Http2, Message};
 use machine::{ConnId, Context, Input, NodeId, Opened, Service};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::time::Duration;
@@ -13,11 +11,11 @@ const SECOND: Duration = Duration::from_secs(1);
 const BUDGET: usize = 8 << 20;
 const BODY: usize = 1 << 20;
 
-fn settings() -> Settings {
-    let mut settings = Settings::from(config(Driver::Static(vec![at(80)]), 1));
-    settings.buffer_memory = BUDGET;
-    settings.http2 = true;
-    settings
+fn config() -> Config {
+    let mut config = super::config(Driver::Static(vec![at(80)]), 1);
+    config.buffers.memory = BUDGET;
+    config.traffic.accepts_http2 = true;
+    config
 }
 
 fn replica(_: Client, input: &mut Vec<u8>, output: &mut Say) {
@@ -32,10 +30,7 @@ fn replica(_: Client, input: &mut Vec<u8>, output: &mut Say) {
 #[test]
 fn stalled_downloads_are_throttled_and_complete_later() {
     for_seeds(3, |seed| {
-        let mut sim = Simulation::<Http2<Balancer<Settings>>>::new(
-            seed,
-            Setup::new(settings()).faults(Faults::rough()),
-        );
+        let mut sim = Simulation::<Http2<Balancer>>::new(seed, Setup::new(config()).faults(Faults::rough()));
         sim.serve_at(at(80), replica);
         sim.run_for(3 * SECOND);
         let clients = [(); 40].map(|()| {
@@ -56,10 +51,10 @@ fn stalled_downloads_are_throttled_and_complete_later() {
 struct Charger;
 
 impl Service for Charger {
-    type Config = Settings;
+    type Config = Config;
     type Message = Message;
 
-    fn start(_: &Settings, cx: &mut impl Context) -> Self {
+    fn start(_: &Config, cx: &mut impl Context) -> Self {
         cx.listen(at(5000));
         Self
     }
@@ -77,7 +72,7 @@ fn the_charges_of_the_wrapped_service_reach_the_runtime() {
     const PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     const GET_ON_STREAM_1: &[u8] = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
     const CANCEL_STREAM_1: &[u8] = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x08";
-    let mut sim = Simulation::<Http2<Charger>>::new(1, Setup::new(settings()));
+    let mut sim = Simulation::<Http2<Charger>>::new(1, Setup::new(config()));
     send_request(&mut sim, TRAFFIC, "GET", "/", "");
     sim.run_until(|sim| sim.buffered_bytes(NODE) == BODY);
     let client = sim.client();

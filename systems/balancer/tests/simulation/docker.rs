@@ -1,8 +1,7 @@
 //! Tests container replicas against a fake Docker Engine that implements the calls the balancer makes.
 
 use super::config;
-use balancer::Balancer;
-use balancer::config::{Docker, Driver};
+use balancer::{Balancer, Docker, Driver};
 use machine::{Address, CoreId, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
@@ -125,7 +124,7 @@ pub(super) fn driver(image: &str) -> Driver {
 fn simulation(seed: u64, image: &str, replicas: usize, engine: &Rc<RefCell<Engine>>) -> Simulation<Balancer> {
     let mut config = config(driver(image), replicas);
     // Simulated clients are not on this machine, so they need a token.
-    config.tokens = vec!["sesame".into()];
+    config.admin.tokens = web::Tokens::new(vec!["sesame".into()]);
     let mut sim = Simulation::new(seed, Setup::new(config).cores(2).faults(Faults::rough()));
     sim.serve_at(Address::Unix(SOCKET.into()), serve(engine.clone()));
     for last in 1..20 {

@@ -1,13 +1,13 @@
 //! Tests forwarding between clients and replicas, and the behaviour when no replica is available.
 
-use balancer::Balancer;
-use balancer::config::{Config, Driver, Network};
+use balancer::{Balancer, Config, Driver};
 use machine::{Address, DisconnectReason, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::time::Duration;
+use web::Network;
 
 const NODE: NodeId = NodeId(0);
 
@@ -84,7 +84,7 @@ fn only_a_trusted_proxy_can_set_protocol_and_client_address() {
     for (is_trusted, proto) in [(true, "https"), (false, "http")] {
         let mut config = config();
         if is_trusted {
-            config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
+            config.traffic.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
         }
         let (mut sim, received) = simulation(1, config, OK);
         fetch(&mut sim, request);
@@ -113,7 +113,7 @@ fn reload_updates_proxy_trust_on_open_connections() {
         let text = received.borrow().last().expect("the replica received no request").1.clone();
         assert!(text.contains(&format!("X-Forwarded-Proto: {proto}\r\n")), "{text}");
         let mut config = config();
-        config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
+        config.traffic.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
         sim.reload(config);
         sim.run_for(Duration::from_millis(100));
     }

@@ -3,14 +3,14 @@
 //! size.
 
 use super::take_head;
-use balancer::Balancer;
-use balancer::config::{Driver, Network};
+use balancer::{Balancer, Driver};
 use machine::{Address, DisconnectReason, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::time::Duration;
+use web::Network;
 
 const NODE: NodeId = NodeId(0);
 const SLOW: Duration = Duration::from_secs(1);
@@ -43,8 +43,8 @@ fn replica(asked: Asked) -> impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static
 fn simulation(seed: u64, replica_max: u32) -> (Simulation<Balancer>, Asked) {
     let place = Address::Ip(([10, 1, 0, 1], 80).into());
     let mut config = super::config(Driver::Static(vec![place.clone()]), 1);
-    config.replica_max = replica_max;
-    config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
+    config.balancing.replica_max = replica_max;
+    config.traffic.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
     let asked = Asked::default();
     let mut sim = Simulation::new(seed, Setup::new(config).faults(Faults::none()));
     sim.serve_at(place, replica(asked.clone()));

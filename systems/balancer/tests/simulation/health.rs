@@ -1,8 +1,7 @@
 //! Tests which replicas count as healthy, and what the balancer responds and logs while no replica is healthy.
 
 use super::{ADMIN, TRAFFIC, at, fetch, take_head};
-use balancer::Balancer;
-use balancer::config::{Config, Driver, HealthCheck};
+use balancer::{Balancer, Config, Driver, HealthCheck};
 use machine::{Address, NodeId};
 use sim::{ChildScript, Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
@@ -27,9 +26,10 @@ fn take_logged() -> Vec<String> {
     LOGGED.take()
 }
 
-fn simulation(seed: u64, config: Config) -> Simulation<Balancer> {
+fn simulation(seed: u64, mut config: Config) -> Simulation<Balancer> {
     take_logged();
-    let config = Config { warn: Some(log), inform: Some(log), ..config };
+    config.logs.warn = Some(log);
+    config.logs.inform = Some(log);
     Simulation::new(seed, Setup::new(config).faults(Faults::none()))
 }
 

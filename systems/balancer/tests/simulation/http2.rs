@@ -2,8 +2,7 @@
 
 use super::smuggling_oracle::{DATA, END_HEADERS, HEADERS, SETTINGS, check, encode, frame};
 use super::{TRAFFIC, config, take_head};
-use balancer::config::Driver;
-use balancer::{Balancer, Http2, Settings};
+use balancer::{Balancer, Driver, Http2};
 use machine::{Address, NodeId, Seed};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
@@ -15,10 +14,10 @@ const PART_BYTES: usize = 10_000;
 /// Connects to a balancer whose replica runs `serve`.
 fn connect(
     serve: impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static,
-) -> (Simulation<Http2<Balancer<Settings>>>, Client) {
+) -> (Simulation<Http2<Balancer>>, Client) {
     let replica = Address::Ip(([10, 1, 0, 1], 80).into());
-    let settings = Settings::from(config(Driver::Static(vec![replica.clone()]), 1));
-    let mut sim = Simulation::new(1, Setup::new(settings).faults(Faults::none()));
+    let config = config(Driver::Static(vec![replica.clone()]), 1);
+    let mut sim = Simulation::new(1, Setup::new(config).faults(Faults::none()));
     sim.serve_at(replica, serve);
     sim.run_for(Duration::from_millis(200));
     let client = sim.connect(NodeId(0), TRAFFIC);

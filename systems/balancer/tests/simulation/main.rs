@@ -24,8 +24,7 @@ mod stops;
 mod transcripts;
 mod unhealthy_replicas;
 
-use balancer::Settings;
-use balancer::config::{Config, Driver};
+use balancer::{Config, Driver};
 use machine::{Address, NodeId, Service};
 use sim::{Client, Simulation};
 
@@ -38,14 +37,9 @@ fn at(port: u16) -> Address {
 }
 
 fn config(driver: Driver, replicas: usize) -> Config {
-    Config { replicas, ..Config::new(at(5000), at(5001), driver) }
-}
-
-/// Returns settings with which the cores share their counts, as in the program.
-fn sharing(config: Config) -> Settings {
-    let mut settings = Settings::from(config);
-    settings.shares_counts = true;
-    settings
+    let mut config = Config::new(at(5000), at(5001), driver);
+    config.replicas.count = replicas;
+    config
 }
 
 /// Sends a request with a JSON body on a new connection.

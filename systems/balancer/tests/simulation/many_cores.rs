@@ -1,9 +1,7 @@
 //! Tests that choices and limits are the same as with one core when a few clients are spread over many cores.
 
 use super::{TRAFFIC, fetch, send_request, take_head};
-use balancer::balancing::Algorithm;
-use balancer::config::{Config, Driver};
-use balancer::{Balancer, Http2, Settings};
+use balancer::{Algorithm, Balancer, Config, Driver, Http2};
 use machine::{Address, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
@@ -27,7 +25,7 @@ struct Arrival {
 
 /// A balancer with 16 cores, whose replicas leave their responses to the test.
 struct Site {
-    sim: Simulation<Balancer<Settings>>,
+    sim: Simulation<Balancer>,
     unanswered: Rc<RefCell<VecDeque<Arrival>>>,
 }
 
@@ -37,8 +35,7 @@ impl Site {
         let mut config = super::config(Driver::Static((0..replicas).map(address).collect()), replicas.into());
         config.timeouts.slow_start = Duration::ZERO;
         configure(&mut config);
-        let mut sim =
-            Simulation::new(seed, Setup::new(super::sharing(config)).cores(16).faults(Faults::none()));
+        let mut sim = Simulation::new(seed, Setup::new(config).cores(16).faults(Faults::none()));
         let unanswered = Rc::new(RefCell::new(VecDeque::new()));
         for replica in 0..replicas {
             let unanswered = unanswered.clone();
@@ -86,7 +83,7 @@ fn requests_go_to_idle_replicas() {
         for (algorithm, replicas, concurrent) in
             [(Algorithm::Rendezvous, 8, 6), (Algorithm::Maglev, 4, 3), (Algorithm::TwoChoices, 3, 2)]
         {
-            let mut site = Site::new(seed, replicas, |config| config.algorithm = algorithm);
+            let mut site = Site::new(seed, replicas, |config| config.balancing.algorithm = algorithm);
             for number in 0..30 {
                 site.request(number);
                 let busy: BTreeSet<u8> = site.unanswered.borrow().iter().map(|each| each.replica).collect();
@@ -116,7 +113,7 @@ fn requests_avoid_a_replica_with_a_long_request() {
 #[test]
 fn queued_requests_get_places_and_connections_in_arrival_order_even_during_a_shutdown() {
     for_seeds(4, |seed| {
-        let mut site = Site::new(seed, 1, |config| config.replica_max = 3);
+        let mut site = Site::new(seed, 1, |config| config.balancing.replica_max = 3);
         let clients: Vec<Client> = (0..20).map(|number| site.request(number)).collect();
         let mut connections = BTreeSet::new();
         for (number, client) in clients.iter().enumerate() {
@@ -137,7 +134,7 @@ fn queued_requests_get_places_and_connections_in_arrival_order_even_during_a_shu
 fn a_request_borrows_an_idle_connection_without_being_queued() {
     for_seeds(2, |seed| {
         let mut site = Site::new(seed, 1, |config| {
-            config.replica_max = 1;
+            config.balancing.replica_max = 1;
             config.timeouts.queue = Duration::ZERO;
         });
         let mut connections = BTreeSet::new();
@@ -153,7 +150,7 @@ fn a_request_borrows_an_idle_connection_without_being_queued() {
 #[test]
 fn clients_that_leave_while_places_move_leak_none() {
     for_seeds(8, |seed| {
-        let mut site = Site::new(seed, 1, |config| config.replica_max = 3);
+        let mut site = Site::new(seed, 1, |config| config.balancing.replica_max = 3);
         let clients: Vec<Client> = (0..40).map(|number| site.request(number)).collect();
         for arrival in site.unanswered.take() {
             site.sim.send(arrival.conn, OK);
@@ -185,12 +182,9 @@ fn consecutive_failures_are_counted_over_all_cores() {
 
 #[test]
 fn wrong_tokens_are_counted_over_all_cores() {
-    let mut settings = super::sharing(super::config(Driver::Static(Vec::new()), 0));
-    settings.tokens = Some(Tokens::new(vec!["right".into()]).with_failed_logins_max(3));
-    let mut sim = Simulation::<Http2<Balancer<Settings>>>::new(
-        0,
-        Setup::new(settings).cores(16).faults(Faults::none()),
-    );
+    let mut config = super::config(Driver::Static(Vec::new()), 0);
+    config.admin.tokens = Tokens::new(vec!["right".into()]).with_failed_logins_max(3);
+    let mut sim = Simulation::<Http2<Balancer>>::new(0, Setup::new(config).cores(16).faults(Faults::none()));
     sim.run_for(STEP);
     for guess in 0..10 {
         let client = sim.connect(NODE, TRAFFIC);

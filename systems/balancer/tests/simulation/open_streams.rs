@@ -1,8 +1,7 @@
 //! Tests that streams do not use up a replica.
 
 use super::{TRAFFIC, fetch, take_head};
-use balancer::config::Driver;
-use balancer::{Balancer, Settings};
+use balancer::{Balancer, Config, Driver};
 use machine::{Address, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
@@ -21,20 +20,20 @@ const UNANSWERED: &str = "GET /unanswered HTTP/1.1\r\nHost: a\r\n\r\n";
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 
 struct Site {
-    sim: Simulation<Balancer<Settings>>,
+    sim: Simulation<Balancer>,
     /// The replica's connection for each request that it has received.
     received: Rc<RefCell<Vec<Client>>>,
 }
 
 impl Site {
-    fn new(seed: u64, configure: impl FnOnce(&mut Settings)) -> Self {
+    fn new(seed: u64, configure: impl FnOnce(&mut Config)) -> Self {
         let place = Address::Ip(([10, 1, 0, 1], 80).into());
-        let mut settings = super::sharing(super::config(Driver::Static(vec![place.clone()]), 1));
-        settings.config.replica_max = REPLICA_MAX as u32;
-        settings.stalled_max = 1;
-        configure(&mut settings);
+        let mut config = super::config(Driver::Static(vec![place.clone()]), 1);
+        config.balancing.replica_max = REPLICA_MAX as u32;
+        config.balancing.stalled_max = 1;
+        configure(&mut config);
         let cores = if seed.is_multiple_of(2) { 1 } else { 3 };
-        let mut sim = Simulation::new(seed, Setup::new(settings).cores(cores).faults(Faults::none()));
+        let mut sim = Simulation::new(seed, Setup::new(config).cores(cores).faults(Faults::none()));
         let received = Rc::<RefCell<Vec<Client>>>::default();
         let log = received.clone();
         sim.serve_at(place, move |conn: Client, input: &mut Vec<u8>, output: &mut Say| {
@@ -87,7 +86,7 @@ fn streams_count_only_towards_a_strict_limit() {
     for_seeds(2, |seed| {
         for request in [WEBSOCKET, EVENTS, RECORDS, ENDLESS] {
             for (stalled_max, status) in [(1, 200), (0, 503)] {
-                let mut site = Site::new(seed, |settings| settings.stalled_max = stalled_max);
+                let mut site = Site::new(seed, |config| config.balancing.stalled_max = stalled_max);
                 let clients = [request; 5 * REPLICA_MAX].map(|request| site.open(request));
                 assert_eq!(fetch(&mut site.sim, TRAFFIC, "GET", "/", "").0, status, "{request}");
                 clients.into_iter().for_each(|client| site.sim.reset(client));
@@ -100,9 +99,9 @@ fn streams_count_only_towards_a_strict_limit() {
 
 #[test]
 fn a_short_websocket_timeout_does_not_end_other_streams() {
-    let mut site = Site::new(0, |settings| {
-        settings.config.timeouts.drain = 15 * SECOND;
-        settings.websocket_drain = Some(SECOND);
+    let mut site = Site::new(0, |config| {
+        config.timeouts.drain = 15 * SECOND;
+        config.timeouts.websocket_drain = Some(SECOND);
     });
     let clients = [WEBSOCKET, EVENTS].map(|request| site.open(request));
     assert_eq!(fetch(&mut site.sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1}"#).0, 200);

@@ -4,9 +4,7 @@
 //! status. A non-idempotent request must never be delivered twice.
 
 use super::{ADMIN, TRAFFIC, at, take_head};
-use balancer::balancing::{Algorithm, hash_ring::HashPair};
-use balancer::config::{Config, Driver};
-use balancer::{Balancer, ReplicaInstance, Settings};
+use balancer::{Algorithm, Balancer, Config, Driver, HashPair, ReplicaInstance};
 use machine::{Address, CoreId, NodeId, Seed};
 use sim::{BrokenGuarantees, ChildScript, Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
@@ -58,11 +56,10 @@ fn simulation(
     config: Config,
     faults: Faults,
     broken: BrokenGuarantees,
-) -> (Simulation<Balancer<Settings>>, Received) {
+) -> (Simulation<Balancer>, Received) {
     let received = Received::default();
-    let replicas = config.replicas as u16;
-    let mut sim =
-        Simulation::new(seed, Setup::new(super::sharing(config)).cores(cores).faults(faults).lies(broken));
+    let replicas = config.replicas.count as u16;
+    let mut sim = Simulation::new(seed, Setup::new(config).cores(cores).faults(faults).lies(broken));
     for index in 0..replicas {
         sim.serve_at(replica_at(index), replica(received.clone()));
     }
@@ -121,7 +118,7 @@ fn run(
             sim.run_for(Duration::from_millis(pause));
         }
     }
-    let done = |sim: &Simulation<Balancer<Settings>>, client: Client| {
+    let done = |sim: &Simulation<Balancer>, client: Client| {
         sim.is_closed(client) || responses(sim.received(client)).is_some_and(|found| found.len() == REQUESTS)
     };
     if !sim.run_within(Duration::from_secs(120), |sim| clients.iter().all(|each| done(sim, *each))) {
@@ -165,10 +162,10 @@ fn every_request_is_answered_once_and_in_order() {
         let mut draws = Seed::new(seed).stream("shape");
         let (cores, replicas) = (1 + draws.below(4) as u16, 1 + draws.below(5) as u16);
         let mut config = config(replicas);
-        config.algorithm =
+        config.balancing.algorithm =
             [Algorithm::Auto, Algorithm::Maglev, Algorithm::TwoChoices, Algorithm::Slots512(HashPair::Plain)]
                 [draws.below(4) as usize];
-        config.replica_max = 1 + draws.below(4) as u32;
+        config.balancing.replica_max = 1 + draws.below(4) as u32;
         let first = run(seed, cores, config.clone(), Faults::rough(), BrokenGuarantees::none());
         let first = first.unwrap_or_else(|why| panic!("{why}"));
         let again = run(seed, cores, config, Faults::rough(), BrokenGuarantees::none());
@@ -199,7 +196,7 @@ fn detects_lost_messages_and_corrupted_bytes() {
     }
 }
 
-fn fetch(sim: &mut Simulation<Balancer<Settings>>, path: &str) -> (u16, String) {
+fn fetch(sim: &mut Simulation<Balancer>, path: &str) -> (u16, String) {
     let client = sim.connect(NODE, TRAFFIC);
     sim.send(client, format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes());
     sim.run_until(|sim| responses(sim.received(client)).is_some_and(|found| found.len() == 1));
@@ -208,7 +205,7 @@ fn fetch(sim: &mut Simulation<Balancer<Settings>>, path: &str) -> (u16, String) 
     found
 }
 
-fn states(sim: &Simulation<Balancer<Settings>>) -> Vec<&'static str> {
+fn states(sim: &Simulation<Balancer>) -> Vec<&'static str> {
     let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has the registry");
     registry.replicas().iter().map(|replica| replica.status()).collect()
 }
@@ -273,9 +270,8 @@ fn hanging_first_replica_does_not_block_the_others() {
     for_seeds(5, |seed| {
         let command = ["replica", "{port}", "{id}"].map(Into::into).to_vec();
         let mut config = super::config(Driver::Process { command, ports: (20_000, 20_099) }, 3);
-        config.algorithm = Algorithm::Slots512(HashPair::Plain);
-        let mut sim: Simulation<Balancer<Settings>> =
-            Simulation::new(seed, Setup::new(super::sharing(config)).faults(Faults::none()));
+        config.balancing.algorithm = Algorithm::Slots512(HashPair::Plain);
+        let mut sim: Simulation<Balancer> = Simulation::new(seed, Setup::new(config).faults(Faults::none()));
         let started = Rc::new(RefCell::new(BTreeMap::new()));
         let seen = started.clone();
         sim.children(move |command, _| {
@@ -288,8 +284,7 @@ fn hanging_first_replica_does_not_block_the_others() {
         for id in [2, 3] {
             sim.serve_at(at(started.borrow()[&id]), replica(Received::default()));
         }
-        let has_others =
-            |sim: &Simulation<Balancer<Settings>>| states(sim) == ["starting", "healthy", "healthy"];
+        let has_others = |sim: &Simulation<Balancer>| states(sim) == ["starting", "healthy", "healthy"];
         assert!(sim.run_within(Duration::from_secs(4), has_others), "{:?}", states(&sim));
     });
 }
@@ -300,8 +295,7 @@ fn a_process_that_dies_is_replaced_under_its_own_name() {
         let command = ["replica", "{port}", "{id}"].map(Into::into).to_vec();
         let config = super::config(Driver::Process { command, ports: (20_000, 20_099) }, 1);
         let log = Rc::new(RefCell::new(Vec::new()));
-        let mut sim: Simulation<Balancer<Settings>> =
-            Simulation::new(seed, Setup::new(super::sharing(config)).cores(2));
+        let mut sim: Simulation<Balancer> = Simulation::new(seed, Setup::new(config).cores(2));
         let seen = log.clone();
         sim.children(move |command, _| {
             seen.borrow_mut().push(command.args[0].parse().expect("invalid port"));

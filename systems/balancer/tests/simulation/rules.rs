@@ -1,9 +1,7 @@
 //! Tests cookie affinity, redirects, header rules, rate limits and error pages on several cores.
 
 use super::{at, take_head};
-use balancer::config::{Driver, Network};
-use balancer::rules::{AffinityCookie, Maintenance, RateLimit, SameSite};
-use balancer::{Balancer, Settings};
+use balancer::{AffinityCookie, Balancer, Config, Driver, Maintenance, RateLimit, SameSite};
 use machine::{Address, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::collections::BTreeSet;
@@ -12,23 +10,24 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
+use web::Network;
 
-type Sim = Simulation<Balancer<Settings>>;
+type Sim = Simulation<Balancer>;
 
 fn replica_at(number: u8) -> Address {
     Address::Ip(([10, 1, 0, number + 1], 80).into())
 }
 
 /// Returns settings that trust all clients as proxies, so that a test can choose the client's address by sending `X-Forwarded-For`.
-fn settings(replicas: Range<u8>) -> Settings {
+fn config(replicas: Range<u8>) -> Config {
     let mut config = super::config(Driver::Static(replicas.map(replica_at).collect()), 1);
-    config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
-    config.into()
+    config.traffic.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
+    config
 }
 
 /// Starts a balancer, and replicas that respond with the request's head.
-fn start(seed: u64, settings: Settings) -> Sim {
-    let mut sim = Simulation::new(seed, Setup::new(settings).cores(4).faults(Faults::none()));
+fn start(seed: u64, config: Config) -> Sim {
+    let mut sim = Simulation::new(seed, Setup::new(config).cores(4).faults(Faults::none()));
     for number in 0..6 {
         sim.serve_at(replica_at(number), move |_: Client, input: &mut Vec<u8>, output: &mut Say| {
             while let Some(head) = take_head(input) {
@@ -72,10 +71,10 @@ fn parse_all<T: FromStr<Err = String>>(rules: &[&str]) -> Vec<T> {
     rules.iter().map(|rule| rule.parse().expect("the rule is valid")).collect()
 }
 
-fn sticky(replicas: Range<u8>) -> Settings {
-    let mut settings = settings(replicas);
-    settings.rules.cookie = AffinityCookie::new("id", SameSite::Lax);
-    settings
+fn sticky(replicas: Range<u8>) -> Config {
+    let mut config = config(replicas);
+    config.rules.cookie = AffinityCookie::new("id", SameSite::Lax);
+    config
 }
 
 #[test]
@@ -122,21 +121,21 @@ fn redirects_keep_the_rest_and_cannot_select_another_site() {
         ("/old /", "/old//other", Some("/other")),
         ("/old /", "/old/\\other", Some("/%5Cother")),
     ] {
-        let mut settings = settings(0..1);
-        settings.rules.redirects = parse_all(&[rule]);
-        let response = get(&mut start(1, settings), target, "");
+        let mut config = config(0..1);
+        config.rules.redirects = parse_all(&[rule]);
+        let response = get(&mut start(1, config), target, "");
         assert_eq!(values(&response, "Location"), expected.as_slice(), "{rule}: {response}");
     }
 }
 
 #[test]
 fn header_rules_apply_in_order_to_every_spelling() {
-    let mut settings = settings(0..1);
-    settings.rules.request_headers = parse_all(&["X-User: {client-ip}", "-Drop", "+Keep: 2", "Host: inner"]);
-    settings.rules.response_headers = parse_all(&["-via", "Replica: a", "+Replica: b"]);
+    let mut config = config(0..1);
+    config.rules.request_headers = parse_all(&["X-User: {client-ip}", "-Drop", "+Keep: 2", "Host: inner"]);
+    config.rules.response_headers = parse_all(&["-via", "Replica: a", "+Replica: b"]);
     let fields =
         "x-user: lie\r\nX_User: lie\r\nDROP: lie\r\nKeep: 1\r\nDrops: 1\r\nX-Forwarded-For: 1.2.3.4\r\n";
-    let response = get(&mut start(1, settings), "/", fields);
+    let response = get(&mut start(1, config), "/", fields);
     let (head, forwarded) = response.split_once("\r\n\r\n").expect("the response is complete");
     assert!(!forwarded.contains("lie") && !head.contains("Via"), "{response}");
     let found = ["X-User", "Keep", "Drops", "Host"].map(|name| values(forwarded, name).join(" "));
@@ -149,12 +148,12 @@ fn the_rate_limit_is_exact_for_one_connection_and_for_many() {
     let from = |ip: &str| request("/", &format!("X-Forwarded-For: {ip}\r\n"));
     let admitted = |sim: &mut Sim, texts: &[String]| exchange(sim, texts).concat().matches("200 OK").count();
     for_seeds(5, |seed| {
-        let mut settings = settings(0..1);
+        let mut config = config(0..1);
         let burst = NonZeroU32::new(5).expect("5 is not 0");
-        settings.rules.rate_limit = Some(RateLimit::new(NonZeroU32::MIN, Duration::from_secs(10), burst));
-        settings.rules.rate_limit_exempt.extend(Network::new([9, 0, 0, 0].into(), 8));
-        settings.config.timeouts.queue = Duration::ZERO;
-        let sim = &mut start(seed, settings.clone());
+        config.rules.rate_limit = Some(RateLimit::new(NonZeroU32::MIN, Duration::from_secs(10), burst));
+        config.rules.rate_limit_exempt.extend(Network::new([9, 0, 0, 0].into(), 8));
+        config.timeouts.queue = Duration::ZERO;
+        let sim = &mut start(seed, config.clone());
         let many = vec![from("1.1.1.1"); 30];
         assert_eq!(admitted(sim, &many), 5);
         let refused = exchange(sim, &[from("::ffff:1.1.1.1")]).concat();
@@ -162,7 +161,7 @@ fn the_rate_limit_is_exact_for_one_connection_and_for_many() {
             refused.starts_with("HTTP/1.1 429 ") && values(&refused, "Retry-After") == ["10"],
             "{refused}"
         );
-        sim.reload(settings.clone());
+        sim.reload(config.clone());
         sim.run_for(Duration::from_secs(20));
         assert_eq!(admitted(sim, &many), 2);
 
@@ -174,16 +173,16 @@ fn the_rate_limit_is_exact_for_one_connection_and_for_many() {
         assert_eq!(admitted(sim, &numbered("2001:db8::N:0:0:1")), 5);
         assert_eq!(admitted(sim, &numbered("2001:db8:1:N::1")), 30);
         assert_eq!(admitted(sim, &numbered("9.9.9.9")), 30);
-        settings.config.trusted_proxies.clear();
-        assert_eq!(admitted(&mut start(seed, settings), &numbered("9.9.9.N")), 5);
+        config.traffic.trusted_proxies.clear();
+        assert_eq!(admitted(&mut start(seed, config), &numbered("9.9.9.N")), 5);
     });
 }
 
 #[test]
 fn only_browsers_get_error_pages() {
-    let mut settings = settings(0..1);
-    settings.rules.maintenance = Some(Maintenance::default());
-    let sim = &mut start(1, settings);
+    let mut config = config(0..1);
+    config.rules.maintenance = Some(Maintenance::default());
+    let sim = &mut start(1, config);
     for (accept, is_page) in [
         ("text/html,application/xhtml+xml,*/*;q=0.8", true),
         ("application/json;q=0.5, TEXT/HTML", true),
@@ -203,10 +202,10 @@ fn only_browsers_get_error_pages() {
 
 #[test]
 fn the_body_of_a_redirected_request_is_not_read_as_a_request() {
-    let mut settings = settings(0..1);
-    settings.rules.redirects = parse_all(&["/old /new 307"]);
+    let mut config = config(0..1);
+    config.rules.redirects = parse_all(&["/old /new 307"]);
     let body = request("/", "");
     let post = format!("POST /old HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    let response = exchange(&mut start(1, settings), &[post]).concat();
+    let response = exchange(&mut start(1, config), &[post]).concat();
     assert!(response.starts_with("HTTP/1.1 307 ") && !response.contains("200 OK"), "{response}");
 }

@@ -1,7 +1,6 @@
 //! Tests slow clients and replicas. The balancer waits for a peer that keeps reading, and disconnects one that stops.
 
-use balancer::Balancer;
-use balancer::config::{Config, Driver};
+use balancer::{Balancer, Config, Driver};
 use machine::{Address, DisconnectReason, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::time::Duration;
@@ -18,7 +17,9 @@ fn replica_at() -> Address {
 }
 
 fn config() -> Config {
-    super::config(Driver::Static(vec![replica_at()]), 1)
+    let mut config = super::config(Driver::Static(vec![replica_at()]), 1);
+    config.timeouts.drain = LONG;
+    config
 }
 
 /// Answers a request once it is complete. A GET receives a long body.

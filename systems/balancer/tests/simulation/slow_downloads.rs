@@ -1,8 +1,7 @@
 //! Tests the buffering of responses. The temporary files are real, but the simulator decides when their reads and writes happen.
 
 use super::{TRAFFIC, at, config, send_request, take_head};
-use balancer::config::{Driver, History, Host, Output, OutputQuery, Run};
-use balancer::{Balancer, Http2, Settings};
+use balancer::{Balancer, Driver, History, Host, Http2, Output, OutputQuery, Run};
 use machine::NodeId;
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::fs::File;
@@ -10,7 +9,7 @@ use std::io;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-type Sim = Simulation<Http2<Balancer<Settings>>>;
+type Sim = Simulation<Http2<Balancer>>;
 
 const NODE: NodeId = NodeId(0);
 const SECOND: Duration = Duration::from_secs(1);
@@ -79,12 +78,12 @@ fn replica(_: Client, input: &mut Vec<u8>, output: &mut Say) {
 }
 
 fn start(seed: u64, disk: &Arc<Disk>, disk_max: u64, faults: Faults) -> Sim {
-    let mut settings = Settings::from(config(Driver::Static(vec![at(80)]), 1));
-    settings.host = Some(disk.clone());
-    settings.buffer_disk = disk_max;
+    let mut config = config(Driver::Static(vec![at(80)]), 1);
+    config.host = Some(disk.clone());
+    config.buffers.disk = disk_max;
     // With the smaller budget, a few downloads cause pressure.
-    settings.buffer_memory = [192 << 20, 6 << 20][seed as usize % 2];
-    let mut sim = Sim::new(seed, Setup::new(settings).faults(faults));
+    config.buffers.memory = [192 << 20, 6 << 20][seed as usize % 2];
+    let mut sim = Sim::new(seed, Setup::new(config).faults(faults));
     sim.serve_at(at(80), replica);
     sim.run_for(3 * SECOND);
     sim
@@ -196,10 +195,10 @@ fn a_pipelined_response_follows_the_buffered_one() {
 #[test]
 fn a_download_gets_as_much_memory_on_many_cores_as_on_one() {
     let [one, many] = [1, 16].map(|cores| {
-        let mut settings = Settings::from(config(Driver::Static(vec![at(80)]), 1));
-        settings.buffer_memory = 16 << 20;
-        settings.host = Some(Arc::new(Disk::default()));
-        let mut sim = Sim::new(0, Setup::new(settings).cores(cores).faults(Faults::none()));
+        let mut config = config(Driver::Static(vec![at(80)]), 1);
+        config.buffers.memory = 16 << 20;
+        config.host = Some(Arc::new(Disk::default()));
+        let mut sim = Sim::new(0, Setup::new(config).cores(cores).faults(Faults::none()));
         sim.serve_at(at(80), replica);
         stalled(&mut sim, "/whole");
         sim.run_for(5 * SECOND);

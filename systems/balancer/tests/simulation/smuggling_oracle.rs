@@ -4,8 +4,7 @@
 //! parser, which shares no code with the balancer. Each request that the parser finds must match exactly one HTTP/2 stream
 //! in its method, path, fields and body. A request may be complete only if the client has ended that stream.
 
-use balancer::config::{Config, Driver};
-use balancer::{Balancer, Http2, Settings};
+use balancer::{Balancer, Config, Driver, Http2};
 use machine::{Address, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation};
 use std::cell::RefCell;
@@ -259,9 +258,9 @@ fn assert_matches(received: &Request, sent: &Request) {
 pub(crate) fn check(input: &[u8]) -> usize {
     let replica = Address::Ip(([10, 1, 0, 1], 80).into());
     let [traffic, admin] = [5000, 5001].map(|port| Address::Ip(([127, 0, 0, 1], port).into()));
-    let config = Config { replicas: 1, ..Config::new(traffic, admin, Driver::Static(vec![replica.clone()])) };
-    let setup = Setup::new(Settings::from(config)).faults(Faults::none());
-    let mut sim = Simulation::<Http2<Balancer<Settings>>>::new(1, setup);
+    let config = Config::new(traffic, admin, Driver::Static(vec![replica.clone()]));
+    let setup = Setup::new(config).faults(Faults::none());
+    let mut sim = Simulation::<Http2<Balancer>>::new(1, setup);
     let received = Rc::new(RefCell::new(BTreeMap::<Client, Vec<u8>>::new()));
     let connections = received.clone();
     sim.serve_at(replica, move |client: Client, input: &mut Vec<u8>, output: &mut Say| {

@@ -1,12 +1,11 @@
 //! Tests that stalled uploads and downloads leave room for other visitors of the same replica, on one core and on many.
 
-use balancer::config::Driver;
-use balancer::{Balancer, Http2, Settings};
+use balancer::{Balancer, Driver, Http2};
 use machine::{Address, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
-type Sim = Simulation<Http2<Balancer<Settings>>>;
+type Sim = Simulation<Http2<Balancer>>;
 
 const REPLICA_MAX: usize = 4;
 const STALLED_MAX: usize = 16;
@@ -33,11 +32,11 @@ fn replica(_: Client, input: &mut Vec<u8>, output: &mut Say) {
 
 fn simulation(seed: u64, stalled_max: usize) -> Sim {
     let place = Address::Ip(([10, 1, 0, 1], 80).into());
-    let mut settings = super::sharing(super::config(Driver::Static(vec![place.clone()]), 1));
-    settings.config.replica_max = REPLICA_MAX as u32;
-    settings.stalled_max = stalled_max as u32;
+    let mut config = super::config(Driver::Static(vec![place.clone()]), 1);
+    config.balancing.replica_max = REPLICA_MAX as u32;
+    config.balancing.stalled_max = stalled_max as u32;
     let cores = if seed.is_multiple_of(2) { 1 } else { 16 };
-    let mut sim = Simulation::new(seed, Setup::new(settings).cores(cores).faults(Faults::none()));
+    let mut sim = Simulation::new(seed, Setup::new(config).cores(cores).faults(Faults::none()));
     sim.serve_at(place, replica);
     sim.run_for(Duration::from_secs(1));
     sim

@@ -1,8 +1,7 @@
 //! Tests static replicas whose addresses change through reloads, `/add` and `/rm`, and DNS.
 
 use super::{TRAFFIC, fetch, send_request, take_head};
-use balancer::Balancer;
-use balancer::config::{Config, Driver};
+use balancer::{Balancer, Config, Driver};
 use machine::{Address, CoreId, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::collections::BTreeSet;

@@ -1,8 +1,9 @@
 //! Mixes all kinds of open work with deploys, restarts and changing DNS answers, and checks the promises of the manual.
 
-use super::{at, config, take_head};
-use balancer::config::{Application, Driver, History, Host, LAST_DRAIN, Output, OutputQuery, Route, Run};
-use balancer::{Balancer, Settings};
+use super::{at, take_head};
+use balancer::{
+    Application, Balancer, Config, Driver, History, Host, LAST_DRAIN, Output, OutputQuery, Route, Run,
+};
 use machine::{Address, Instant, NodeId, Signal};
 use sim::{ChildScript, Client, Fate, Faults, Process, Say, Setup, Simulation, Stage, for_seeds};
 use std::cell::RefCell;
@@ -46,25 +47,25 @@ impl Host for NoDisk {
     }
 }
 
-fn settings() -> Settings {
+fn config() -> Config {
     let application = |name: &str, driver, replicas| {
-        let mut settings = Settings::from(config(driver, replicas));
-        settings.config.timeouts.drain = DRAIN;
-        settings.config.timeouts.response = 5 * DRAIN;
-        settings.worker_stop = Some(WORKER_STOP);
+        let mut config = super::config(driver, replicas);
+        config.timeouts.drain = DRAIN;
+        config.timeouts.response = 5 * DRAIN;
+        config.timeouts.worker_stop = WORKER_STOP;
         if name == "wiki" {
-            settings.lifecycle.stops_first = true;
-            settings.lifecycle.workers = vec![vec!["worker".into()]];
+            config.lifecycle.stops_first = true;
+            config.lifecycle.workers = vec![vec!["worker".into()]];
         }
         let mut route = Route::default();
         route.hosts.push(name.into());
-        Application::new(name, route, settings)
+        Application::new(name, route, config)
     };
     let process =
         || Driver::Process { command: vec!["app".into(), "{port}".into()], ports: (20_000, 20_999) };
     let named = Driver::Static(vec![Address::Name("web.example".into(), 80)]);
-    let mut settings = super::sharing(config(Driver::Static(Vec::new()), 0));
-    settings.applications = Some(
+    let mut config = super::config(Driver::Static(Vec::new()), 0);
+    config.applications = Some(
         [
             application("shop", process(), 2),
             application("wiki", process(), 1),
@@ -72,10 +73,10 @@ fn settings() -> Settings {
         ]
         .into(),
     );
-    settings.host = Some(Arc::new(NoDisk));
-    settings.shutdown_drain = Some(DRAIN);
-    settings.config.warn = Some(|line| WARNINGS.with_borrow_mut(|lines| lines.push(line.to_owned())));
-    settings
+    config.host = Some(Arc::new(NoDisk));
+    config.timeouts.drain = DRAIN;
+    config.logs.warn = Some(|line| WARNINGS.with_borrow_mut(|lines| lines.push(line.to_owned())));
+    config
 }
 
 /// A process that exits this long after its stop signal.
@@ -149,7 +150,7 @@ impl Stop {
 }
 
 struct Site {
-    sim: Simulation<Balancer<Settings>>,
+    sim: Simulation<Balancer>,
     /// The ports of new processes, which do not listen yet.
     starting: Rc<RefCell<Vec<u16>>>,
     open: Vec<Request>,
@@ -164,7 +165,7 @@ struct Site {
 impl Site {
     fn new(seed: u64) -> Self {
         WARNINGS.take();
-        let setup = Setup::new(settings()).cores(1 + (seed % 3) as u16).faults(Faults::none());
+        let setup = Setup::new(config()).cores(1 + (seed % 3) as u16).faults(Faults::none());
         let mut sim = Simulation::new(seed, setup);
         let starting = Rc::<RefCell<Vec<u16>>>::default();
         let ports = starting.clone();
@@ -282,7 +283,7 @@ impl Site {
         if action == "deploy" {
             // The simulator does not act on the request for a reload.
             self.sim.run_for(STEP / 4);
-            self.sim.reload(settings());
+            self.sim.reload(config());
         }
         self.follow(Some(app), |site| site.sim.is_closed(order));
         let response = String::from_utf8_lossy(self.sim.received(order));

@@ -19,7 +19,7 @@ fn replica(id: u8) -> impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static {
                         format!("{{\"message\":\"Hello from Server: {id}\",\"status\":\"successful\"}}\n");
                     ("200 OK", hello)
                 }
-                _ => ("404 Not Found", balancer::control::error_body("Page not found")),
+                _ => ("404 Not Found", balancer::error_body("Page not found")),
             };
             let length = body.len();
             let text = format!(

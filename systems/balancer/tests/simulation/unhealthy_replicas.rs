@@ -2,8 +2,7 @@
 //! restarted much later, and gets its stop signal before it is killed.
 
 use super::{ADMIN, TRAFFIC, at, fetch, send_request, take_head};
-use balancer::config::{Config, Driver, HealthCheck};
-use balancer::{Balancer, Settings};
+use balancer::{Balancer, Config, Driver, HealthCheck};
 use machine::{CoreId, NodeId, Signal};
 use sim::{ChildScript, Client, Faults, Process, Say, Setup, Simulation, Stage, for_seeds};
 use std::cell::{Cell, RefCell};
@@ -48,10 +47,7 @@ fn with_health_path(mut config: Config) -> Config {
 }
 
 /// Runs a balancer until its only replica is healthy.
-fn start<C: Clone + Into<Settings> + 'static>(
-    seed: u64,
-    config: C,
-) -> (Simulation<Balancer<C>>, Rc<Application>) {
+fn start(seed: u64, config: Config) -> (Simulation<Balancer>, Rc<Application>) {
     let mut sim = Simulation::new(seed, Setup::new(config).faults(Faults::none()));
     let app = Rc::new(Application { health: OK.into(), ..Application::default() });
     let shared = app.clone();
@@ -77,7 +73,7 @@ fn start<C: Clone + Into<Settings> + 'static>(
     (sim, app)
 }
 
-fn status<C: Clone + Into<Settings> + 'static>(sim: &Simulation<Balancer<C>>) -> &'static str {
+fn status(sim: &Simulation<Balancer>) -> &'static str {
     sim.shard(NODE, CoreId(0)).registry().expect("core 0 has the registry").replicas()[0].status()
 }
 
@@ -107,7 +103,7 @@ fn failed_checks_queue_new_requests_without_aborting_a_slow_request() {
 fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
     for_seeds(5, |seed| {
         let mut config = with_health_path(process_config());
-        config.stop_signal = Signal::Terminate;
+        config.replicas.stop_signal = Signal::Terminate;
         let (mut sim, app) = start(seed, config);
         app.health.set(b"HTTP/1.1 503 X\r\nContent-Length: 0\r\n\r\n");
         let download = send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
@@ -132,11 +128,11 @@ fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
 
 #[test]
 fn a_hung_replica_does_not_hold_its_requests_for_the_whole_drain_timeout() {
-    let mut settings = super::sharing(with_health_path(process_config()));
-    settings.config.timeouts.drain = seconds(60);
-    settings.unhealthy_drain = Some(seconds(10));
-    settings.restart_after = Some(seconds(1));
-    let (mut sim, app) = start(1, settings);
+    let mut config = with_health_path(process_config());
+    config.timeouts.drain = seconds(60);
+    config.timeouts.unhealthy_drain = seconds(10);
+    config.health.restart_after = Some(seconds(1));
+    let (mut sim, app) = start(1, config);
     send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
     app.health.set(b"");
     sim.run_until(|sim| status(sim) == "draining");
@@ -154,10 +150,10 @@ fn a_hung_replica_does_not_hold_its_requests_for_the_whole_drain_timeout() {
 
 #[test]
 fn an_unhealthy_replica_is_left_running_if_restarts_are_off() {
-    let mut settings = Settings::from(with_health_path(process_config()));
-    settings.restart_after = None;
-    settings.health_timeout = seconds(20);
-    let (mut sim, app) = start(1, settings);
+    let mut config = with_health_path(process_config());
+    config.health.restart_after = None;
+    config.health.timeout = seconds(20);
+    let (mut sim, app) = start(1, config);
     app.health.set(b"");
     sim.run_for(seconds(19));
     assert_eq!(status(&sim), "healthy", "the check should not have timed out yet");
@@ -177,9 +173,9 @@ fn a_replica_that_does_not_start_in_time_gets_its_stop_signal() {
 
 #[test]
 fn shutdown_applies_the_drain_timeout_and_then_the_stop_timeout() {
-    let mut settings = Settings::from(process_config());
-    settings.shutdown_drain = Some(seconds(30));
-    let (mut sim, app) = start(1, settings);
+    let mut config = process_config();
+    config.timeouts.drain = seconds(30);
+    let (mut sim, app) = start(1, config);
     let slow = send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
     sim.run_for(seconds(1));
     sim.drain_within(NODE, seconds(40));

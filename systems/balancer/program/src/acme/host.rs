@@ -6,7 +6,7 @@ use super::authority::Authority;
 use super::schedule::{self, Failure, Millis, Progress, SECOND};
 use super::store::Store;
 use super::transport::complete;
-use balancer::https::{CertificateOrigin, CertificateStatus};
+use balancer::{CertificateOrigin, CertificateStatus};
 use cli::options;
 use cli::process::logs::{self, Level};
 use std::ops::Range;

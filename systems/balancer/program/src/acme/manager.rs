@@ -5,7 +5,7 @@ use super::authority::Authority;
 use super::host::Host;
 use super::plan::Plan;
 use super::schedule::{self, Millis};
-use balancer::https::{CertificateOrigin, CertificateSource, CertificateStatus, Https};
+use balancer::{CertificateOrigin, CertificateSource, CertificateStatus, Https};
 use cli::process::logs::{self, Level};
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
@@ -163,19 +163,17 @@ impl CertificateSource for CertificateManager {
     }
 
     fn statuses(&self) -> Vec<CertificateStatus> {
-        let of_files = self.credentials.hosts().into_iter().map(|(host, expiry)| {
-            let mut status = CertificateStatus::default();
-            status.host = host;
-            status.source = CertificateOrigin::File;
-            status.expires_at = Some(expiry.unix_seconds);
-            status
+        let of_files = self.credentials.hosts().into_iter().map(|(host, expiry)| CertificateStatus {
+            host,
+            source: CertificateOrigin::File,
+            expires_at: Some(expiry.unix_seconds),
+            ..CertificateStatus::default()
         });
         let state = self.state();
-        let unavailable = state.unavailable.iter().map(|(host, why)| {
-            let mut status = CertificateStatus::default();
-            status.host.clone_from(host);
-            status.error = Some((*why).into());
-            status
+        let unavailable = state.unavailable.iter().map(|(host, why)| CertificateStatus {
+            host: host.clone(),
+            error: Some((*why).into()),
+            ..CertificateStatus::default()
         });
         let now = schedule::now();
         state.hosts.values().map(|host| host.status(now)).chain(of_files).chain(unavailable).collect()

@@ -4,7 +4,7 @@ use super::authority::Authority;
 use super::options::{AcmeOptions, LETS_ENCRYPT};
 use super::store::Store;
 use super::transport::Transport;
-use balancer::https::Https;
+use balancer::Https;
 use cli::process::logs::{self, Level};
 use cli::security::tls_options::DialOptions;
 use reactor::ExitError;

@@ -102,8 +102,9 @@ impl Store {
 
 /// Reads a JSON file. Returns `None` if the file is missing or unusable. An unusable file also causes a warning.
 pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    let parse = |text: String| Ok(serde_json::from_str(text.trim_start_matches('\u{feff}'))?);
-    let value = fs::read_to_string(path).and_then(parse);
+    let parse =
+        |bytes: Vec<u8>| Ok(serde_json::from_str(&cli::text::decode(&bytes).map_err(io::Error::other)?)?);
+    let value = fs::read(path).and_then(parse);
     if let Err(error) = &value
         && error.kind() != ErrorKind::NotFound
     {

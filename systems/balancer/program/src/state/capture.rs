@@ -6,8 +6,7 @@
 
 use super::output_log::OutputLog;
 use crate::access_log::{self, lock};
-use balancer::access_log::LogSink;
-use balancer::config::{OutputLine, Run};
+use balancer::{LogSink, OutputLine, Run};
 use cli::process::logs::{self, Level};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 //! process.
 
 use crate::access_log::lock;
-use balancer::config::{Output, OutputLine, OutputQuery};
+use balancer::{Output, OutputLine, OutputQuery};
 use cli::process::logs::{self, Level};
 use reactor::create_private_folder;
 use std::fs::{self, File};

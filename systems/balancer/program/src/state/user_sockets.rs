@@ -2,7 +2,7 @@
 //!
 //! The balancer cannot give a directory away, so each user gets access to theirs through a POSIX access control list.
 
-use balancer::balancing::Key;
+use balancer::Key;
 use reactor::Account;
 use rustix::fs::{XattrFlags, setxattr};
 use rustix::process::geteuid;

@@ -62,8 +62,6 @@ fn startup_errors_have_a_message_and_a_status() {
         ("--replicas 1025", "room for only 1024 replicas"),
         ("--replica-ports 20000-20001", "ports for only 2 replicas, but --replicas asks for 3"),
         ("--key header:a:b", "header:NAME"),
-        // The option's former name still works.
-        ("--heartbeat-interval soon", "--health-interval"),
     ] {
         let line = ["serve --port 0 --admin-port 0", options].join(" ");
         check_refusal(PROGRAM, &line.split(' ').collect::<Vec<_>>(), 2, words);
@@ -163,7 +161,7 @@ fn check_subcommand_validates_a_config_file_like_serve() {
         0,
         "1 replica running `there",
     );
-    check(b"heartbeat-interval = \"2s\"\n", 0, "3 replicas");
+    check(b"health-interval = \"2s\"\n", 0, "3 replicas");
     check(
         b"driver = \"static\"\nreplica-address = \"127.0.0.1:1\"\nreplica-command = \"absent\"\n",
         0,
@@ -174,7 +172,7 @@ fn check_subcommand_validates_a_config_file_like_serve() {
         0,
         "3 replicas running the built-in demo",
     );
-    check(b"heartbeat-interval = \"soon\"\n", 2, "--health-interval");
+    check(b"health-interval = \"soon\"\n", 2, "--health-interval");
     check(b"# a\nprot = 1\n", 2, "there is no option \"prot\" (line 2); did you mean port?");
     check(
         b"port = 1\nring = \"pear\"\n",
@@ -195,18 +193,6 @@ fn check_subcommand_validates_a_config_file_like_serve() {
     let nowhere = format!("replica-address = \"{}:80\"\n", "no-such-host-".repeat(6));
     check(nowhere.as_bytes(), 0, "does not resolve");
     check(nowhere.as_bytes(), 0, "1 replica at no-such-host-");
-}
-
-#[test]
-fn environment_variable_of_a_former_option_name_still_works() {
-    let folder = folder_with(&[]);
-    let file = folder.path().join("balancer.toml");
-    std::fs::write(&file, "").expect("the directory is writable");
-    let output =
-        Command::new(PROGRAM).arg("check").arg(&file).env("RINGWISE_HEARTBEAT_INTERVAL", "soon").output();
-    let output = output.expect("the program is built");
-    assert_eq!(output.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("--health-interval"), "{output:?}");
 }
 
 /// Returns the status line of the response to a GET request.

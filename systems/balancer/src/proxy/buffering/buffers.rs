@@ -2,7 +2,7 @@
 
 use super::backlog::{Backlog, Ending, Usage};
 use super::block_file::{BLOCK_BYTES, BlockFile};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::message::Context;
 use crate::proxy::plan::{RequestKey, SpoolDisk};
 use machine::{BufferPressure, ConnId, Instant, Metrics, Parcel, RuntimeStatus, ShardInfo, Ticket, Work};
@@ -74,14 +74,15 @@ pub(crate) struct ResponseBuffers {
 }
 
 impl ResponseBuffers {
-    pub(crate) fn new(settings: &Settings, shard: ShardInfo) -> Self {
-        let mut buffers = Self { memory_bytes: settings.response_memory_used.clone(), ..Self::default() };
-        buffers.reload(settings, shard);
+    pub(crate) fn new(config: &Config, shard: ShardInfo) -> Self {
+        let mut buffers =
+            Self { memory_bytes: config.buffers.response_memory_used.clone(), ..Self::default() };
+        buffers.reload(config, shard);
         buffers
     }
 
-    pub(crate) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
-        self.memory_max = settings.buffer_memory / MEMORY_SHARE;
+    pub(crate) fn reload(&mut self, config: &Config, shard: ShardInfo) {
+        self.memory_max = config.buffers.memory / MEMORY_SHARE;
         self.socket_charges_max = self.memory_max * SOCKET_SHARES_MAX / usize::from(shard.cores);
     }
 

@@ -104,7 +104,7 @@ impl InternalRedirect {
 /// Returns the header's value as a request target. Applications send the names of files both with and without percent-encoding.
 fn parse_target(value: &[u8]) -> Result<String, Refusal> {
     let (path, query) = value.split_at(value.iter().position(|byte| *byte == b'?').unwrap_or(value.len()));
-    let path = decode_leniently(path);
+    let path: Vec<u8> = percent_encoding::percent_decode(path).collect();
     if path.starts_with(b"@") {
         return Err((500, "named locations are not supported; send a path"));
     }
@@ -124,16 +124,4 @@ fn parse_target(value: &[u8]) -> Result<String, Refusal> {
         }
     }
     Ok(target)
-}
-
-/// A percent sign that begins no escape stands for itself.
-fn decode_leniently(mut text: &[u8]) -> Vec<u8> {
-    let mut decoded = Vec::with_capacity(text.len());
-    while let [first, rest @ ..] = text {
-        let digit = |index: usize| char::from(*rest.get(index)?).to_digit(16);
-        let escape = digit(0).zip(digit(1)).filter(|_| *first == b'%');
-        decoded.push(escape.map_or(*first, |(high, low)| (high * 16 + low) as u8));
-        text = if escape.is_some() { &rest[2..] } else { rest };
-    }
-    decoded
 }

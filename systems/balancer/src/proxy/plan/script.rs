@@ -1,6 +1,6 @@
 //! The FastCGI parameters of a request.
 
-use crate::config::{FastCgi, Network};
+use crate::config::FastCgi;
 use crate::proxy::forwarded::{ClientAddress, host_port};
 use crate::routes::split_script;
 use crate::routing::host_name;
@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use web::Network;
 use wire::fastcgi;
 use wire::http::{Field, RequestHead};
 
 /// The script that answers a request, and the parameters that are known so far (RFC 3875 section 4.1).
 #[derive(Debug)]
 pub(crate) struct Script {
-    settings: Arc<FastCgi>,
+    config: Arc<FastCgi>,
     root: Option<Vec<u8>>,
     /// The prefix that was removed from the request's path.
     prefix: Box<str>,
@@ -26,7 +27,7 @@ pub(crate) struct Script {
 impl Script {
     /// `path` is normalized and rewritten.
     pub(in crate::proxy) fn new(
-        settings: &Arc<FastCgi>,
+        config: &Arc<FastCgi>,
         path: &[u8],
         prefix: &str,
         head: &RequestHead<'_>,
@@ -34,10 +35,10 @@ impl Script {
         trusted: &[Network],
     ) -> Self {
         let (name, path_info) =
-            split_script(path).unwrap_or((settings.front_controller.as_deref().unwrap_or_default(), b""));
+            split_script(path).unwrap_or((config.front_controller.as_deref().unwrap_or_default(), b""));
         let mut script = Self {
-            settings: settings.clone(),
-            root: settings.root.as_deref().map(Vec::from),
+            config: config.clone(),
+            root: config.root.as_deref().map(Vec::from),
             prefix: prefix.into(),
             name: name.into(),
             path_info: path_info.into(),
@@ -117,7 +118,7 @@ impl Script {
         for (name, header) in [("CONTENT_TYPE", "content-type"), ("CONTENT_LENGTH", "content-length")] {
             head.fields.get(header).into_iter().for_each(|value| self.set(name, value));
         }
-        self.settings.clone().parameters.iter().for_each(|(name, value)| self.set(name, &**value));
+        self.config.clone().parameters.iter().for_each(|(name, value)| self.set(name, &**value));
         let mut records = Vec::new();
         fastcgi::write_head(
             core::mem::take(&mut self.parameters).iter().map(|(name, value)| (&name[..], &value[..])),

@@ -1,7 +1,7 @@
 //! The buffered body of a request, and the limits on all such bodies.
 
 use super::transfer::FileTransfer;
-use crate::config::{Host, Settings};
+use crate::config::{Config, Host};
 use machine::Blob;
 use std::fs::File;
 use std::sync::Arc;
@@ -30,10 +30,10 @@ pub(crate) struct SpoolDisk {
 struct Usage(Arc<AtomicU64>);
 
 impl SpoolDisk {
-    pub(crate) fn new(settings: &Settings) -> Self {
-        let usage = Arc::new(Usage(settings.request_disk_used.clone()));
-        let response_bytes = settings.response_disk_used.clone();
-        Self { host: settings.host.clone(), bytes_max: settings.buffer_disk, usage, response_bytes }
+    pub(crate) fn new(config: &Config) -> Self {
+        let usage = Arc::new(Usage(config.buffers.request_disk_used.clone()));
+        let response_bytes = config.buffers.response_disk_used.clone();
+        Self { host: config.host.clone(), bytes_max: config.buffers.disk, usage, response_bytes }
     }
 
     pub(crate) fn has_room(&self) -> bool {

@@ -19,11 +19,13 @@ fn now(ms: u64) -> Now {
 fn config() -> Config {
     let here: std::net::SocketAddr = "127.0.0.1:1".parse().unwrap();
     let driver = Driver::Process { command: vec!["replica".into()], ports: (20_000, 20_100) };
-    Config { replicas: 2, ..Config::new(here.into(), here.into(), driver) }
+    let mut config = Config::new(here.into(), here.into(), driver);
+    config.replicas.count = 2;
+    config
 }
 
 fn registry() -> ReplicaRegistry {
-    ReplicaRegistry::new(&config().into(), 1, &Seed::new(1))
+    ReplicaRegistry::new(&config(), 1, &Seed::new(1))
 }
 
 /// Simulates the success of all actions until none remain. Returns the changes that were sent.
@@ -183,15 +185,21 @@ fn malformed_state_is_ignored() {
 fn upgraded_to(config: Config) -> ReplicaRegistry {
     let mut old = serving();
     old.begin_upgrade();
-    let mut new = ReplicaRegistry::new(&config.into(), 1, &Seed::new(2));
+    let mut new = ReplicaRegistry::new(&config, 1, &Seed::new(2));
     new.import_state(old.export_state().unwrap().as_bytes());
     new.begin(at(200));
     execute(&mut new, 200);
     new
 }
 
+fn with_driver(driver: Driver) -> Config {
+    let mut config = config();
+    config.replicas.driver = driver;
+    config
+}
+
 fn with_new_command() -> Config {
-    Config { driver: Driver::Process { command: vec!["other".into()], ports: (20_000, 20_100) }, ..config() }
+    with_driver(Driver::Process { command: vec!["other".into()], ports: (20_000, 20_100) })
 }
 
 fn ids(registry: &ReplicaRegistry) -> Vec<u32> {
@@ -232,14 +240,15 @@ fn a_rollout_pauses_while_the_new_command_fails() {
 
 #[test]
 fn a_changed_replica_count_is_not_applied_by_an_upgrade() {
-    let new = upgraded_to(Config { replicas: 5, ..config() });
+    let mut config = config();
+    config.replicas.count = 5;
+    let new = upgraded_to(config);
     assert!(new.held_back()[0].contains("replicas = 5 applies only at startup, and 2 exist"));
 }
 
 #[test]
 fn processes_of_the_previous_driver_are_stopped() {
-    let mut new =
-        upgraded_to(Config { driver: Driver::Static(vec![parse_address("10.0.0.1:80")]), ..config() });
+    let mut new = upgraded_to(with_driver(Driver::Static(vec![parse_address("10.0.0.1:80")])));
     assert_eq!((new.replicas().len(), new.names().count()), (3, 1));
     execute(&mut new, 31_000);
     assert_eq!(new.replicas().len(), 1);

@@ -2,20 +2,17 @@
 
 use super::access_log;
 use super::container_cleanup::LABEL;
-use super::handling_options::Replicas;
+use super::handling_options::{Replicas, default_buffer_memory, default_file_cache};
 use super::option_values::{KeyOption, NEVER, words};
-use super::options::{DriverName, Protocol, Serve};
+use super::options::{DriverName, HeaderOptions, Protocol, Serve};
 use super::state::State;
 use super::stop_times::{QUEUE, StopTimes};
 use super::tls::replica_address;
-use balancer::access_log::{AccessLogConfig, LogSink};
-use balancer::balancing::Algorithm;
-use balancer::balancing::hash_ring::{self, HashPair};
-use balancer::config::{
-    Docker, Driver, ForwardedHeaders, HealthCheck, HealthConfig, KeyFrom, Route, Timeouts,
+use balancer::{
+    AccessLogConfig, AdminConfig, Algorithm, BalancingConfig, Config, Docker, Driver, ForwardedHeaders,
+    HashPair, HealthCheck, HealthConfig, KeyFrom, LogSink, REPLICAS_MAX, RING_REPLICAS_MAX, ReplicaConfig,
+    Route, Timeouts, TrafficConfig,
 };
-use balancer::control::REPLICAS_MAX;
-use balancer::{Config, Settings};
 use cli::network::ports::{Guard, Ports};
 use cli::options;
 use cli::options::ip_list::IpList;
@@ -32,12 +29,19 @@ use web::files::links::{self, Purpose};
 /// The image of the demo replica, built by `scripts/image`.
 const OWN_IMAGE: &str = "ringwise-replica";
 
+/// The size limit of a seccomp profile. Docker's own has about 20 KiB.
+const SECCOMP_KIB_MAX: u64 = 4096;
+
 /// The default range of statuses that pass a health check. It includes redirects, such as one to a login page.
 const HEALTHY: (u16, u16) = (200, 399);
 
 /// If the replicas run a user's application and `--health-timeout` is not set, the timeout is at least this long. That allows
 /// time for a health page that queries a database.
 const HEALTH_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+
+/// The default of `--restart-after` is `--response-timeout`, but at least this long. A replica that serves one request at a time cannot
+/// answer checks while it works.
+const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
 
 /// The default of `--restart-after` for demo replicas. They have no slow requests, so a demo replica that fails its health
 /// checks is hung rather than busy.
@@ -208,12 +212,12 @@ impl Serve {
     }
 
     /// Fails if these settings, whose replicas will run, ask the demo replicas for a protocol that they lack.
-    pub(super) fn check_demo_protocol(&self, settings: &Settings) -> Result<(), ExitError> {
-        if !self.has_own_replicas(&settings.config.driver) {
+    pub(super) fn check_demo_protocol(&self, config: &Config) -> Result<(), ExitError> {
+        if !self.has_own_replicas(&config.replicas.driver) {
             Ok(())
         } else if self.replica_protocol != Protocol::Http1 {
             Err(misuse("--replica-protocol", "the built-in demo replicas speak only HTTP/1"))
-        } else if settings.replica_tls {
+        } else if config.replicas.has_tls {
             Err(misuse("--replica-tls", "the built-in demo replicas have no TLS"))
         } else {
             Ok(())
@@ -258,6 +262,7 @@ impl Serve {
         // With static replicas, the start timeout only limits how long a request to `/add` waits for the added replicas.
         let is_application = !matches!(driver, Driver::Static(_)) && !self.has_own_replicas(driver);
         let start = if is_application { START_TIMEOUTS.1 } else { START_TIMEOUTS.0 };
+        let stop_times = self.stop_times();
         Timeouts {
             head: timeouts.head_timeout,
             body: timeouts.body_timeout,
@@ -266,8 +271,12 @@ impl Serve {
             idle: timeouts.idle_timeout,
             queue: timeouts.queue_timeout.unwrap_or(QUEUE),
             start: timeouts.start_timeout.unwrap_or(start),
-            stop: self.stop_times().replicas,
-            drain: self.stop_times().requests,
+            stop: stop_times.replicas,
+            worker_stop: stop_times.workers,
+            drain: stop_times.requests,
+            unhealthy_drain: stop_times.unhealthy,
+            websocket_drain: timeouts.websocket_drain_timeout,
+            upgrade_drain: self.upgrade_drain(),
             slow_start: timeouts.slow_start,
         }
     }
@@ -292,7 +301,7 @@ impl Serve {
 
     /// The longest time from the closing of the ports to the exit: the last requests finish, and then the replicas are stopped.
     pub(super) fn shutdown_timeout(&self) -> Duration {
-        let drain = self.stop_times().requests.min(balancer::config::LAST_DRAIN);
+        let drain = self.stop_times().requests.min(balancer::LAST_DRAIN);
         let stop = self.of_each_application().map(|args| args.stop_times().replicas);
         match self.driver_name() {
             Ok(DriverName::Static) if self.sections.is_none() => drain + KILL_TIME,
@@ -308,8 +317,8 @@ impl Serve {
         };
         let has_slots = matches!(self.algorithm(), Algorithm::Slots512(_));
         let (what, max) = match driver {
-            _ if has_slots && count > hash_ring::REPLICAS_MAX => {
-                ("--ring slots512 has enough slots", hash_ring::REPLICAS_MAX)
+            _ if has_slots && count > RING_REPLICAS_MAX => {
+                ("--ring slots512 has enough slots", RING_REPLICAS_MAX)
             }
             Driver::Process { ports: (first, last), .. } if count <= REPLICAS_MAX => {
                 ("--replica-ports has enough ports", usize::from(last - first) + 1)
@@ -324,117 +333,123 @@ impl Serve {
         Ok(())
     }
 
-    /// Returns all settings except the two that require opening a file. [`Serve::access_log`] and [`Serve::container_output`]
-    /// provide those.
-    pub(super) fn settings(
+    /// Returns the configuration without the two logs that require opening a file. [`Serve::access_log`] and
+    /// [`Serve::container_output`] provide those.
+    pub(super) fn config(
         &self,
         traffic: SocketAddr,
         admin: SocketAddr,
         cores: usize,
-    ) -> Result<Settings, ExitError> {
-        let mut settings = Settings::from(self.config(traffic, admin, cores)?);
-        settings.tokens = Some(self.logins.tokens(&settings.config.tokens)?);
-        settings.replica_http2 = self.replica_protocol == Protocol::Http2;
-        settings.rules = self.rules.load(self.key == KeyOption::Cookie)?;
+    ) -> Result<Config, ExitError> {
+        let balancing = self.balancing(cores)?;
+        let driver = self.driver()?;
+        self.check_replica_count(&driver)?;
+        let mut config = Config::new(traffic.into(), admin.into(), driver);
+        config.balancing = balancing;
+        config.timeouts = self.timeouts(&config.replicas.driver);
+        self.configure_health(&mut config.health, &config.replicas.driver)?;
+        self.configure_admin(&mut config.admin)?;
+        config.rules = self.rules.load(self.key == KeyOption::Cookie)?;
         // Above sections, FastCGI is only their default, so the scripts' directory may be missing.
         let is_default = self.sections.is_some() && self.replica_protocol == Protocol::FastCgi;
-        settings.handling = self.handling.load(self.replica_kind(is_default)?, false)?;
-        settings.redirects_to_https = self.redirects_to_https()?;
-        settings.allows_plain_hosts = self.https_redirect == Some(false) && self.second_port().is_some();
-        settings.replica_tls = self.has_replica_tls()?;
-        settings.replica_trust = self.replica_trust();
-        if self.replica_protocol == Protocol::FastCgi && self.health.health_path.is_some() {
-            return Err(misuse(
-                "--health-path",
-                "a FastCGI replica is healthy if it accepts connections, so it has no path",
-            ));
+        config.handling = self.handling.load(self.replica_kind(is_default)?, false)?;
+        self.configure_traffic(&mut config.traffic)?;
+        self.configure_replicas(&mut config.replicas)?;
+        if self.has_own_replicas(&config.replicas.driver)
+            && (config.handling.lacks_replicas || config.rules.redirect_all_of(&Route::default()))
+        {
+            config.replicas.count = 0;
         }
-        if self.has_own_replicas(&settings.config.driver) {
-            settings.restart_after = Some(DEMO_RESTART_AFTER);
-            if settings.handling.lacks_replicas || settings.rules.redirect_all_of(&Route::default()) {
-                settings.config.replicas = 0;
-            }
-        } else {
-            settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
-        }
-        settings.http2 = self.http2;
-        settings.shares_counts = true;
-        settings.buffer_memory =
-            self.buffer_memory.unwrap_or_else(super::handling_options::default_buffer_memory);
-        settings.file_cache_bytes =
-            self.file_cache.unwrap_or_else(super::handling_options::default_file_cache);
-        settings.buffer_disk = self.buffer_disk as u64;
-        let fields = &self.log.access_log_fields;
-        settings.log_selection.fields = (!fields.is_empty()).then(|| fields[..].into());
-        settings.log_selection.statuses = self.log.access_log_status.clone().map(|statuses| statuses.0);
-        settings.stalled_max =
-            if self.replica_max.is_some() { 0 } else { default_for_cores(STALLED_MAX, cores) };
-        settings.websocket_drain = self.timeouts.websocket_drain_timeout;
-        settings.shutdown_drain = Some(self.stop_times().requests);
-        settings.unhealthy_drain = Some(self.stop_times().unhealthy);
-        settings.upgrade_drain = self.upgrade_drain();
-        settings.worker_stop = Some(self.stop_times().workers);
-        settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
-        settings.restart_after =
-            self.health.restart_after.or(settings.restart_after).filter(|after| *after < NEVER);
-        Ok(settings)
+        config.buffers.memory = self.buffer_memory.unwrap_or_else(default_buffer_memory);
+        config.buffers.disk = self.buffer_disk as u64;
+        config.buffers.file_cache = self.file_cache.unwrap_or_else(default_file_cache);
+        config.logs.warn = Some(|sentence| logs::say(Level::Warn, sentence));
+        config.logs.inform = Some(|sentence| logs::say(Level::Info, sentence));
+        Ok(config)
     }
 
-    fn config(&self, traffic: SocketAddr, admin: SocketAddr, cores: usize) -> Result<Config, ExitError> {
-        let replica_max = self.replica_max.unwrap_or_else(|| default_for_cores(REPLICA_MAX, cores));
-        if replica_max == 0 {
-            return Err(misuse("--replica-max", "it must be at least 1"));
-        }
+    fn balancing(&self, cores: usize) -> Result<BalancingConfig, ExitError> {
+        let (replica_max, stalled_max) = match self.replica_max {
+            Some(0) => return Err(misuse("--replica-max", "it must be at least 1")),
+            Some(max) => (max, 0),
+            None => (default_for_cores(REPLICA_MAX, cores), default_for_cores(STALLED_MAX, cores)),
+        };
         let key = match &self.key {
             KeyOption::Request(from) => from.clone(),
             KeyOption::Cookie => KeyFrom::RequestId,
         };
-        if key != KeyFrom::RequestId && self.algorithm() == Algorithm::TwoChoices {
+        let algorithm = self.algorithm();
+        if key != KeyFrom::RequestId && algorithm == Algorithm::TwoChoices {
             logs::say(
                 Level::Warn,
                 "--ring p2c ignores --key, so requests with the same key go to different replicas",
             );
         }
-        let driver = self.driver()?;
-        self.check_replica_count(&driver)?;
-        let (check, timeouts) = (self.health_check(&driver)?, self.timeouts(&driver));
-        let mut config = Config::new(traffic.into(), admin.into(), driver);
-        config.control_on_traffic_port = self.control_on_traffic_port;
-        config.tokens = auth::tokens(self.auth_file.as_deref())?;
-        config.trusted_proxies = self.trusted_proxy.clone();
-        config.host_names = self.common.host_names();
-        config.key = key;
-        config.algorithm = self.algorithm();
         // If the key identifies a client, a load limit could send some of that client's concurrent requests to a replica that
         // does not hold the client's session. The default is therefore no limit.
-        let default_factor = if config.key.identifies_client() { 0 } else { config.load_factor };
-        config.load_factor = self.load_factor.unwrap_or(default_factor);
-        config.replicas = self.replicas;
-        config.replica_max = replica_max;
-        config.start_batch = usize::from(self.start_batch);
-        config.shows_output = self.replica.replica_command.is_some();
-        config.resolve_interval = self.replica.resolve_interval;
-        config.stop_signal = self.replica.stop_signal;
-        config.health = HealthConfig {
-            check,
-            interval: self.health.health_interval,
-            max_fail: self.health.max_fail,
-            eject_after: self.health.eject_after,
-            eject_after_5xx: self.health.eject_after_5xx,
-            eject_for: self.health.eject_time,
+        let default_factor = if key.identifies_client() { 0 } else { BalancingConfig::default().load_factor };
+        let load_factor = self.load_factor.unwrap_or(default_factor);
+        Ok(BalancingConfig { key, algorithm, load_factor, replica_max, stalled_max })
+    }
+
+    fn configure_health(&self, health: &mut HealthConfig, driver: &Driver) -> Result<(), ExitError> {
+        let options = &self.health;
+        if self.replica_protocol == Protocol::FastCgi && options.health_path.is_some() {
+            return Err(misuse(
+                "--health-path",
+                "a FastCGI replica is healthy if it accepts connections, so it has no path",
+            ));
+        }
+        let (timeout, restart_after) = if self.has_own_replicas(driver) {
+            (options.health_interval, DEMO_RESTART_AFTER)
+        } else {
+            (
+                options.health_interval.max(HEALTH_TIMEOUT_MIN),
+                self.timeouts.response_timeout.max(RESTART_AFTER_MIN),
+            )
         };
-        config.timeouts = timeouts;
-        config.forwarded_headers = ForwardedHeaders {
-            x_forwarded: self.headers.x_forwarded,
-            forwarded: self.headers.forwarded,
-            via: self.headers.via,
-        };
-        config.limits.head_max = self.headers.head_max;
-        config.limits.target_max = self.headers.head_max;
-        config.limits.fields_max = self.headers.headers_max;
-        config.warn = Some(|sentence| logs::say(Level::Warn, sentence));
-        config.inform = Some(|sentence| logs::say(Level::Info, sentence));
-        Ok(config)
+        health.check = self.health_check(driver)?;
+        health.interval = options.health_interval;
+        health.timeout = options.health_timeout.unwrap_or(timeout);
+        health.restart_after = options.restart_after.or(Some(restart_after)).filter(|after| *after < NEVER);
+        health.max_fail = options.max_fail;
+        health.eject_after = options.eject_after;
+        health.eject_after_5xx = options.eject_after_5xx;
+        health.eject_for = options.eject_time;
+        Ok(())
+    }
+
+    fn configure_admin(&self, admin: &mut AdminConfig) -> Result<(), ExitError> {
+        admin.control_on_traffic_port = self.control_on_traffic_port;
+        admin.host_names = self.common.host_names();
+        admin.operator_tokens = auth::tokens(self.auth_file.as_deref())?;
+        admin.tokens = self.logins.tokens(&admin.operator_tokens)?;
+        Ok(())
+    }
+
+    fn configure_traffic(&self, traffic: &mut TrafficConfig) -> Result<(), ExitError> {
+        let HeaderOptions { x_forwarded, forwarded, via, head_max, headers_max } = self.headers;
+        traffic.accepts_http2 = self.http2;
+        traffic.limits.head_max = head_max;
+        traffic.limits.target_max = head_max;
+        traffic.limits.fields_max = headers_max;
+        traffic.trusted_proxies = self.trusted_proxy.clone();
+        traffic.forwarded_headers = ForwardedHeaders { x_forwarded, forwarded, via };
+        traffic.redirects_to_https = self.redirects_to_https()?;
+        traffic.allows_plain_hosts = self.https_redirect == Some(false) && self.second_port().is_some();
+        Ok(())
+    }
+
+    fn configure_replicas(&self, replicas: &mut ReplicaConfig) -> Result<(), ExitError> {
+        replicas.count = self.replicas;
+        replicas.start_batch = usize::from(self.start_batch);
+        replicas.stop_signal = self.replica.stop_signal;
+        replicas.resolve_interval = self.replica.resolve_interval;
+        replicas.shows_output = self.replica.replica_command.is_some();
+        replicas.has_tls = self.has_replica_tls()?;
+        replicas.trust = self.replica_trust();
+        replicas.has_http2 = self.replica_protocol == Protocol::Http2;
+        Ok(())
     }
 
     /// Returns the sink for the output of containers. There is a sink if the configuration file has `[app.NAME]` sections, or
@@ -450,8 +465,14 @@ impl Serve {
     /// Opens the access log, if one is configured. This may start its writer thread.
     pub(super) fn access_log(&self) -> Result<Option<AccessLogConfig>, ExitError> {
         let Some(named) = &self.log.access_log else { return Ok(None) };
-        let (format, sample) = (self.log.access_log_format, self.log.access_log_sample);
-        Ok(Some(AccessLogConfig { format, sample, sink: access_log::sink(named)? }))
+        let fields = &self.log.access_log_fields;
+        Ok(Some(AccessLogConfig {
+            format: self.log.access_log_format,
+            sample: self.log.access_log_sample,
+            fields: (!fields.is_empty()).then(|| fields[..].into()),
+            statuses: self.log.access_log_status.clone().map(|statuses| statuses.0),
+            sink: access_log::sink(named)?,
+        }))
     }
 }
 
@@ -473,9 +494,10 @@ fn seccomp(named: &str) -> Result<Box<str>, ExitError> {
     if named == "unconfined" {
         return Ok(named.into());
     }
-    let text = links::open(named.as_ref(), Purpose::Configure)
-        .and_then(std::io::read_to_string)
+    let bytes = links::read(named.as_ref(), Purpose::Configure, SECCOMP_KIB_MAX)
         .map_err(|error| ExitError::misuse(format!("--docker-seccomp {named}: {error}")))?;
+    let text = cli::text::decode(&bytes)
+        .map_err(|why| ExitError::misuse(format!("--docker-seccomp {named}: {why}")))?;
     match serde_json::from_str::<serde_json::Value>(&text) {
         Ok(profile) => Ok(profile.to_string().into()),
         Err(error) => Err(ExitError::misuse(format!(
