@@ -91,11 +91,11 @@ impl<S: 'static> App<S> {
     /// Makes the app a cluster of the nodes with these link addresses.
     #[cfg(feature = "raft")]
     pub(crate) fn replicated_at(mut self, nodes: &[impl AsRef<str>]) -> Result<Self, String> {
-        let parse = |text: &str| match crate::executor::net::remote_address(text) {
-            Ok(machine::Address::Unix(_)) | Err(_) => Err(format!(
+        let parse = |text: &str| match crate::executor::net::parse_address(text) {
+            Some(machine::Address::Unix(_)) | None => Err(format!(
                 "`{text}` is not the address of a node: write a host and a port, such as shop-0:7200"
             )),
-            Ok(address) => Ok(address),
+            Some(address) => Ok(address),
         };
         self.settings.node_addresses =
             nodes.iter().map(|text| parse(text.as_ref())).collect::<Result<_, _>>()?;

@@ -19,8 +19,7 @@ mod spare;
 mod stream;
 mod traits;
 
-pub(crate) use address::parse as parse_address;
-pub(crate) use address::{listening_address, remote_address};
+pub(crate) use address::{listening_address, parse as parse_address};
 pub use copy::copy_bidirectional;
 pub use listener::TcpListener;
 pub(super) use requests::Requests;

@@ -17,13 +17,6 @@ pub(crate) fn listening_address(text: &str) -> io::Result<Address> {
     }
 }
 
-pub(crate) fn remote_address(text: &str) -> io::Result<Address> {
-    parse(text).ok_or_else(|| {
-        let message = format!("cannot connect to `{text}`: write a host and a port, such as localhost:5432");
-        io::Error::new(ErrorKind::InvalidInput, message)
-    })
-}
-
 pub(crate) fn parse(text: &str) -> Option<Address> {
     if let Ok(address) = text.parse() {
         return Some(Address::Ip(address));
