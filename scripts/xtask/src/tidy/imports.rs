@@ -25,7 +25,7 @@ const FEATURES: &str = "workspace-features";
 const TABLE: &[Row] = &[
     Row { name: "ringwise-machine", may: &[], in_tests: &[] },
     Row { name: "ringwise-state", may: &["ringwise-machine"], in_tests: &[] },
-    Row { name: "ringwise-wire", may: &["ringwise-machine"], in_tests: &[] },
+    Row { name: "ringwise-wire", may: &[], in_tests: &["ringwise-machine"] },
     Row {
         name: "ringwise-consensus",
         may: &["ringwise-machine"],

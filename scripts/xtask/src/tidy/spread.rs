@@ -14,7 +14,7 @@ type Exception = (&'static str, &'static str, usize);
 /// The types that exceed the limit. Do not add an entry or raise a number.
 pub(super) const EXCEPTIONS: &[Exception] = &[
     ("runtime/reactor", "CoreContext", 25),
-    ("runtime/sim", "Simulation", 27),
+    ("runtime/sim", "Simulation", 26),
     ("systems/dht/data", "Keyspace", 25),
     ("systems/faas", "Api", 13),
     ("systems/faas", "Dispatcher", 13),
