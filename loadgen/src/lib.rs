@@ -39,7 +39,7 @@ pub fn main() -> ExitCode {
     fatal::install("loadgen");
     reactor::fork_if_init().unwrap_or_else(|why| fatal::exit(why));
     wire::advice::name_options();
-    let done = match manual::answer_with(&options::Cli::command(), &options::HELP) {
+    let done = match manual::answer(&options::Cli::command(), &options::HELP) {
         Some(written) => written.map(|()| 0).map_err(|error| ExitError::misuse(format!("manual: {error}"))),
         None => commands::execute(options::parse_or_exit()),
     };

@@ -107,7 +107,7 @@ def test_a_sleep_directly_after_work_counts_as_idle_time():
 
         def idle_us():
             lines = requests.get(f"http://{server.keys['metrics']}/metrics", timeout=WAIT_SECONDS_MAX).text.splitlines()
-            return sum(int(line.split()[1]) for line in lines if line.startswith("reactor_idle_us_total"))
+            return sum(float(line.split()[1]) * 1e6 for line in lines if line.startswith("reactor_idle_seconds_total"))
 
         def has_counted_a_sleep():
             before = idle_us()

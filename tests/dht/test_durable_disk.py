@@ -156,7 +156,7 @@ def test_a_frozen_disk_is_reported_and_delays_only_writes():
             writer.send(b"SET key late\r\n")
             until(lambda: "the disk is slow" in server.log(), "a warning")
             assert reader.info("persistence")["log_slow_syncs"] == 1
-            assert re.search(r"^reactor_log_current_sync_us\S* [1-9]", server.get("/metrics")[1], re.MULTILINE)
+            assert re.search(r"^reactor_log_current_sync_seconds\S* [0.]*[1-9]", server.get("/metrics")[1], re.MULTILINE)
             assert health(server) == ("PONG", 200, 200)
             assert reader.get("key") == b"early"
         finally:

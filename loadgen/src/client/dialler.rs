@@ -109,7 +109,7 @@ pub(super) fn dial(load: &Load, index: u32, to: Option<SocketAddr>, by: Instant)
         0 => None,
         sources => Some(SocketAddr::new(load.sources[round % sources], 0)),
     };
-    let tls = load.login.transport.server_name(to).map(|server_name| Tls { server_name });
+    let tls = load.login.transport.server_name(to).map(Tls::new);
     Dial { to: Address::Ip(to), from, tls, by }
 }
 

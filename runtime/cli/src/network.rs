@@ -3,4 +3,3 @@
 pub mod connect;
 pub mod free_ports;
 pub mod ports;
-pub mod server_options;

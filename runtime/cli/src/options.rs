@@ -19,30 +19,35 @@ pub use config_file::suggestion;
 pub use manual::{Help, Page, sizes};
 pub use redis_conf::is_redis_server;
 
+use crate::network::ports::Ports;
 use crate::process::logs;
 use crate::security::tls_options;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use config_file::{with_defaults, with_file};
+use ip_list::IpList;
 use reactor::{ExitError, ListenAddresses, RuntimeConfig, fatal};
 use redis_conf::CommandLine;
 use std::any::TypeId;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use values::Cores;
 
-/// The options that all programs accept.
+/// The default of `--drain-timeout`, unless a program has its own.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The options that all servers accept.
 #[derive(Args, Clone, Debug)]
 pub struct Common {
-    /// Address or host name to listen on. An address that other machines can reach requires --auth-file or
-    /// --insecure-open
-    #[arg(long, env = "RINGWISE_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
+    /// Addresses or host names to listen on, such as 0.0.0.0,:: for all of IPv4 and IPv6. An address that other machines can reach
+    /// requires --auth-file or --insecure-open. Repeatable
+    #[arg(long, env = "RINGWISE_LISTEN", default_value = "127.0.0.1", value_delimiter = ',', value_name = "HOST",
           value_parser = values::host)]
-    pub listen: IpAddr,
+    listen: Vec<IpAddr>,
     /// Allow listening on an address that other machines can reach, even without --auth-file
     #[arg(long, env = "RINGWISE_INSECURE_OPEN")]
     pub insecure_open: bool,
@@ -67,9 +72,9 @@ pub struct Common {
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     pub log_format: logs::Format,
     /// How long requests in flight may take to finish after SIGTERM. After this time the program exits, even if clients have
-    /// not read their responses
-    #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
-    pub drain_timeout: Duration,
+    /// not read their responses [default: 10s]
+    #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", value_parser = values::span)]
+    pub drain_timeout: Option<Duration>,
     /// Start sending TCP keep-alive probes when a client's connection has been idle for this long. A client that answers none
     /// of the probes is disconnected when it has been idle for twice this time. 0 disables probes
     #[arg(long, env = "RINGWISE_TCP_KEEPALIVE", default_value = "300s", value_parser = values::span)]
@@ -80,6 +85,35 @@ pub struct Common {
 }
 
 impl Common {
+    /// Returns all addresses of `--listen`.
+    #[must_use]
+    pub fn addresses(&self) -> IpList {
+        IpList::new(self.listen.iter().copied())
+    }
+
+    /// Returns the [main address](IpList::main) of `--listen`.
+    #[must_use]
+    pub fn main_address(&self) -> IpAddr {
+        self.addresses().main()
+    }
+
+    /// Replaces the addresses of `--listen`.
+    pub fn set_addresses(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
+        self.listen = addresses.into_iter().collect();
+    }
+
+    /// Returns an empty set of ports, which binds each port of `--listen` on all addresses.
+    #[must_use]
+    pub fn ports(&self) -> Ports {
+        Ports::new(self).with_list("--listen", &self.addresses())
+    }
+
+    /// Returns the value of `--drain-timeout`, or the default that programs share.
+    #[must_use]
+    pub fn shutdown_timeout(&self) -> Duration {
+        self.drain_timeout.unwrap_or(DRAIN_TIMEOUT)
+    }
+
     /// Returns the value of `--cores`. An empty list stands for [`reactor::default_cores`].
     #[must_use]
     pub fn cores(&self) -> Vec<usize> {
@@ -101,7 +135,7 @@ impl Common {
         let mut runtime = RuntimeConfig::new(name, config);
         runtime.listen = listen;
         runtime.cores = self.cores();
-        runtime.shutdown_timeout = self.drain_timeout;
+        runtime.shutdown_timeout = self.shutdown_timeout();
         runtime.limits.keepalive = self.tcp_keepalive;
         runtime.spin = Duration::from_micros(self.spin_us);
         runtime.work.lowers_priority = false;
@@ -184,7 +218,7 @@ pub fn run_edited<T: Parser>(
     let command = command::<T>();
     let mut words = std::env::args_os().collect();
     edit(&command, &mut words);
-    let answer = manual::answer_with(&command, help);
+    let answer = manual::answer(&command, help);
     drop(command);
     let result = match answer {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),
@@ -274,10 +308,7 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
         let options = command.find_subcommand(name)?;
         let is_from_file =
             |arg: &&Arg| matches.value_source(arg.get_id().as_str()) <= Some(ValueSource::DefaultValue);
-        // The line is found by searching the message for an option. The runtime's errors about cores do not mention `--cores`, so the
-        // text `--cores` is used in place of such a message.
-        let message = if error.sentence.starts_with("core ") { "--cores" } else { &error.sentence };
-        let line = config_file::line_of_error(file, message, |option| {
+        let line = config_file::line_of_error(file, &error.sentence, |option| {
             let arg = options.get_arguments().find(|arg| config_file::has_name(arg, option));
             arg.filter(is_from_file).into_iter().flat_map(config_file::names).collect()
         });
@@ -408,10 +439,13 @@ mod tests {
     fn parsed(words: &str) -> Result<String, String> {
         let args: Vec<OsString> = words.split(' ').map(OsString::from).collect();
         match read::<Cli>(&args, &Help::default()) {
-            Ok(Ok(Cli { what: Action::Serve { common, port, .. } })) => {
-                Ok(format!("{port} {} {:?} {:?}", common.listen, common.cores(), common.drain_timeout))
-            }
-            Ok(Ok(Cli { what: Action::Work { common } })) => Ok(format!("work at {}", common.listen)),
+            Ok(Ok(Cli { what: Action::Serve { common, port, .. } })) => Ok(format!(
+                "{port} {} {:?} {:?}",
+                common.main_address(),
+                common.cores(),
+                common.shutdown_timeout()
+            )),
+            Ok(Ok(Cli { what: Action::Work { common } })) => Ok(format!("work at {}", common.main_address())),
             Ok(Ok(Cli { what: Action::Lists { colons, commas, whole, .. } })) => {
                 Ok([colons, commas, whole].map(|list| list.join(" ")).join("|"))
             }

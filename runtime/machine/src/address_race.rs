@@ -130,7 +130,7 @@ mod tests {
         let mut race = race("::1 10.0.0.1 ::2", None, 5000);
         for reason in [DisconnectReason::Exhausted, DisconnectReason::Refused, DisconnectReason::Unreachable]
         {
-            assert!(matches!(race.poll(Instant::ZERO), Ok(Some(_))));
+            std::assert_matches!(race.poll(Instant::ZERO), Ok(Some(_)));
             race.attempt_failed(reason);
         }
         assert_eq!(race.poll(Instant::ZERO), Err(DisconnectReason::Refused));

@@ -107,6 +107,26 @@ pub enum DisconnectReason {
 pub struct Tls {
     /// The name that the server's certificate must contain.
     pub server_name: Box<str>,
+    /// The settings with which the certificate is verified.
+    pub trust: Trust,
+}
+
+impl Tls {
+    /// Verifies the server's certificate with the default settings for outgoing connections.
+    #[must_use]
+    pub fn new(server_name: impl Into<Box<str>>) -> Self {
+        Self { server_name: server_name.into(), trust: Trust::default() }
+    }
+}
+
+/// Refers to settings for outgoing TLS, which the runtime holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trust {
+    /// The key of the settings in `TlsConfig::named_dials`. If there is no such entry, `TlsConfig::dial` applies.
+    pub name: Box<str>,
+    /// A number that the service changes whenever the settings do, so that it reuses only connections that were verified with the current
+    /// ones. The runtime ignores it.
+    pub fingerprint: u64,
 }
 
 /// The parameters of an outgoing connection.

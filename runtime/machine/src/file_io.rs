@@ -21,22 +21,6 @@ use std::time::SystemTime;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileId(pub u64);
 
-/// How a file is opened. Every mode allows reads, and all but `Read` allow writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum OpenMode {
-    /// Opens an existing file only for reading.
-    Read,
-    /// Opens an existing file.
-    Write,
-    /// Opens a file with its contents, or creates it.
-    Create,
-    /// Empties a file, or creates it.
-    Truncate,
-    /// Creates a file, and fails with `AlreadyExists` if the name is taken.
-    CreateNew,
-}
-
 /// The options of `std::fs::OpenOptions`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpenFlags {
@@ -47,27 +31,11 @@ pub struct OpenFlags {
     pub truncate: bool,
     pub create: bool,
     pub create_new: bool,
-    /// Refuses directories, FIFOs and devices.
-    pub regular_only: bool,
     /// Bypasses the page cache (`O_DIRECT`). The file then needs [`FileAccess::Blocks`] for its reads and writes.
     pub direct: bool,
 }
 
 impl OpenFlags {
-    #[must_use]
-    pub fn of_mode(mode: OpenMode) -> Self {
-        Self {
-            read: true,
-            write: mode != OpenMode::Read,
-            append: false,
-            truncate: mode == OpenMode::Truncate,
-            create: matches!(mode, OpenMode::Create | OpenMode::Truncate),
-            create_new: mode == OpenMode::CreateNew,
-            regular_only: true,
-            direct: false,
-        }
-    }
-
     #[must_use]
     pub fn is_read_only(self) -> bool {
         self.read && !(self.write || self.append || self.changes_file())
@@ -148,7 +116,6 @@ pub enum PathChange {
     Write(Vec<u8>),
     Rename {
         to: PathBuf,
-        allows_directory: bool,
     },
     CreateDirectory,
     CreateDirectories {

@@ -5,7 +5,9 @@
 //! runs the same code in a seeded simulation. The `ringwise` crate re-exports what users need from `machine`, `reactor`
 //! and `sim`.
 //!
-//! This crate does not depend on io_uring, threads, files or sockets. It also provides the building blocks that
+//! This crate is internal: only the items that `ringwise` re-exports are kept from one release to the next.
+//!
+//! It does not depend on io_uring, threads, files or sockets. It also provides the building blocks that
 //! services, the reactor and the simulator share: [ids](id), [integer time](time), [seeded random numbers](rng),
 //! [messages](message) between cores, a [slab], a [queue](reply_queue) that keeps replies in request order, [timers],
 //! the timeout policy for [closing] connections, and [metrics].
@@ -89,7 +91,7 @@ pub use core_call::{ArchivedCoreCall, Caller, CoreCall, CoreCallEvent};
 pub use disk_use::DiskUse;
 pub use event::{
     Address, Dial, DisconnectReason, Identity, LinkEvent, Listening, Opened, PipeKind, Recovered,
-    StorageEvent, Tls, User,
+    StorageEvent, Tls, Trust, User,
 };
 pub use id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
 pub use input::Input;

@@ -8,6 +8,7 @@ mod prometheus;
 pub use hdrhistogram::Histogram;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The metrics of one core, or the sum over several cores.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +16,8 @@ pub struct Metrics {
     entries: Vec<Entry>,
     /// For each histogram that `recent_histogram` has added, the count and sum of all values since startup.
     totals: BTreeMap<Cow<'static, str>, Totals>,
+    /// The indexes of the entries whose durations are not exported in their original unit.
+    seconds_only: Vec<Range<usize>>,
 }
 
 /// The number and the sum of recorded values.
@@ -91,6 +94,13 @@ impl Metrics {
         let name = name.into();
         self.totals.insert(name.clone(), Totals::of(all));
         self.histogram(name, help, recent);
+    }
+
+    /// Calls `add`. The durations among the metrics that it adds are [exported](Self::prometheus) only in seconds.
+    pub fn in_seconds_only(&mut self, add: impl FnOnce(&mut Self)) {
+        let start = self.entries.len();
+        add(self);
+        self.seconds_only.push(start..self.entries.len());
     }
 
     /// Returns all entries in insertion order.

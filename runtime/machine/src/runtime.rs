@@ -115,6 +115,7 @@ pub trait RuntimeRequests {
 
 /// The result of [`Context::runtime_status`](crate::Context::runtime_status).
 #[expect(missing_docs, reason = "`Context` documents the methods that it shares")]
+#[expect(clippy::wrong_self_convention, reason = "the trait is implemented for references")]
 pub trait RuntimeStatus {
     /// Returns how much of the budget from [`set_buffer_budget`](RuntimeRequests::set_buffer_budget) is in use.
     fn buffer_pressure(self) -> BufferPressure;

@@ -19,7 +19,7 @@ use std::path::Path;
 
 /// Runs the `manual` subcommand if the command line contains it, with the layout of `help`. Returns `None` for any other command line.
 /// The subcommand fails if `help` has an invalid example or names an unknown option.
-pub fn answer_with(command: &Command, help: &Help) -> Option<io::Result<()>> {
+pub fn answer(command: &Command, help: &Help) -> Option<io::Result<()>> {
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
     let arranged = || help.check(command).map(|()| help.arrange(command.clone())).map_err(io::Error::other);
     match &args[..] {

@@ -1,7 +1,7 @@
 //! The interface between the reactor and a TLS implementation. A separate crate, `tls`, implements it with rustls, so a
 //! program that does not use TLS compiles no cryptography. Every error is a message for the operator.
 
-use machine::{Metrics, TlsRole, TlsSession};
+use machine::{Metrics, Tls, TlsRole, TlsSession};
 use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
 pub use wire::link_tls::LinkTls;
@@ -11,10 +11,10 @@ pub use wire::link_tls::LinkTls;
 pub enum Purpose<'a> {
     /// A client has connected to a listener.
     Accept,
-    /// The service connects to the server with this name.
-    Dial(&'a str),
-    /// The service connects to the server with this name, and offers this application protocol (ALPN).
-    DialWithProtocol(&'a str, &'a str),
+    /// The service connects to a server.
+    Dial(&'a Tls),
+    /// The service connects to a server, and offers this application protocol (ALPN).
+    DialWithProtocol(&'a Tls, &'a str),
     /// The connection links two nodes of a cluster.
     Link(TlsRole),
 }

@@ -60,7 +60,7 @@ pub async fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> io::Re
 
 /// Renames a file or a directory. A file atomically replaces a file at `to`, and a directory replaces an empty directory.
 pub async fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-    change(from.as_ref(), PathChange::Rename { to: to.as_ref().into(), allows_directory: true }).await
+    change(from.as_ref(), PathChange::Rename { to: to.as_ref().into() }).await
 }
 
 /// Creates a directory. Fails if its parent is missing, or if the name is taken.

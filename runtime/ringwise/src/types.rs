@@ -1,7 +1,7 @@
 //! Types that appear in signatures elsewhere in this crate, and that most programs never need to name.
 
 #[doc(inline)]
-pub use machine::{Event, id::Key};
+pub use machine::{Event, Trust, id::Key};
 
 /// The forms in which IDs and times appear in a received message.
 pub mod archived {

@@ -89,7 +89,7 @@ impl FileSystem {
         let entry = at.existing()?;
         match entry {
             _ if flags.create_new => return Err(EEXIST.into()),
-            Entry::Directory(_) if is_writable || flags.regular_only => return Err(EISDIR.into()),
+            Entry::Directory(_) if is_writable => return Err(EISDIR.into()),
             Entry::Directory(_) if flags.direct => return Err(EINVAL.into()),
             Entry::File(inode) if flags.truncate => self.contents(inode).set_length(0, time),
             Entry::File(_) | Entry::Directory(_) => {}
@@ -178,12 +178,7 @@ impl FileSystem {
         let names = &mut self.names;
         match change {
             PathChange::Write(bytes) => self.replace(path, &bytes, execution),
-            PathChange::Rename { allows_directory: false, .. }
-                if names.current().locate(path)?.existing()?.is_directory() =>
-            {
-                Err(EISDIR.into())
-            }
-            PathChange::Rename { to, .. } => names.rename(path, &to, time),
+            PathChange::Rename { to } => names.rename(path, &to, time),
             PathChange::CreateDirectory => names.create_directory(path, time),
             PathChange::CreateDirectories { is_durable } => names.create_directories(path, is_durable, time),
             PathChange::RemoveFile => names.remove_file(path, time),

@@ -21,7 +21,7 @@ impl BlockingStream {
     /// Fails if the socket fails, or with `InvalidData` if the handshake is refused.
     pub fn new(mut socket: TcpStream, host: &str, credentials: Option<&Credentials>) -> io::Result<Self> {
         let Some(credentials) = credentials else { return Ok(Self { socket, tls: None }) };
-        let (config, name) = credentials.dial_config(host).map_err(io::Error::other)?;
+        let (config, name) = credentials.dial_config(&machine::Tls::new(host)).map_err(io::Error::other)?;
         let mut tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
         while tls.is_handshaking() {
             tls.complete_io(&mut socket).map_err(|error| match error.kind() {

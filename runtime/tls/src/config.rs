@@ -33,9 +33,7 @@ pub struct TlsConfig {
     pub handshakes_max: usize,
     /// The settings of outgoing connections, or `None` if the program dials no TLS server.
     pub dial: Option<DialConfig>,
-    /// Further settings of outgoing connections, by name. The server name `HOST\0NAME` selects those of `NAME`, or `dial` if there are
-    /// none. Anything after a second NUL byte is ignored.
-    #[doc(hidden)]
+    /// Further settings of outgoing connections, which a dial selects by the name of its [`Trust`](machine::Trust).
     pub named_dials: BTreeMap<String, DialConfig>,
     /// The certificates of links between nodes.
     pub links: Option<LinkConfig>,

@@ -5,7 +5,7 @@ use crate::config::TlsConfig;
 use crate::loaded::Loaded;
 use crate::stream;
 use crate::trust::link_server_name;
-use machine::{Metrics, TlsRole};
+use machine::{Metrics, Tls, TlsRole};
 use reactor::option_or_api;
 use reactor::tls::{LinkTls, Provider, Purpose, Stream};
 use rustls::ClientConfig;
@@ -100,18 +100,13 @@ impl Credentials {
         self.loaded().hosts.clone()
     }
 
-    pub(crate) fn dial_config(
-        &self,
-        server_name: &str,
-    ) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
+    pub(crate) fn dial_config(&self, tls: &Tls) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
         let loaded = self.loaded();
-        let mut parts = server_name.split('\0');
-        let host = parts.next().unwrap_or_default();
         let named = |name| loaded.named_dials.get(name).cloned().zip(loaded.config.named_dials.get(name));
-        let (config, dial) = (parts.next().and_then(named))
+        let (config, dial) = named(&*tls.trust.name)
             .or_else(|| loaded.dial.clone().zip(loaded.config.dial.as_ref()))
             .ok_or_else(|| not_configured("outgoing connections", "dial"))?;
-        let name = dial.server_name.as_deref().unwrap_or(host).trim_matches(['[', ']']);
+        let name = dial.server_name.as_deref().unwrap_or(&tls.server_name).trim_matches(['[', ']']);
         let parsed =
             ServerName::try_from(name).map_err(|_| format!("{name:?} is not a valid server name"))?;
         Ok((config, parsed.to_owned()))
@@ -156,11 +151,11 @@ impl Provider for Credentials {
             Purpose::Accept => {
                 stream::server(self.loaded().accept.clone().ok_or("no certificate is configured")?)
             }
-            Purpose::Dial(name) => {
-                self.dial_config(name).and_then(|(config, name)| stream::client(config, name))
+            Purpose::Dial(tls) => {
+                self.dial_config(tls).and_then(|(config, name)| stream::client(config, name))
             }
-            Purpose::DialWithProtocol(name, protocol) => {
-                let (mut config, name) = self.dial_config(name)?;
+            Purpose::DialWithProtocol(tls, protocol) => {
+                let (mut config, name) = self.dial_config(tls)?;
                 Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
                 stream::client(config, name)
             }

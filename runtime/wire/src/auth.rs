@@ -26,14 +26,13 @@ impl fmt::Debug for Credential<'_> {
     }
 }
 
-/// Parses a file with one credential per line. A byte-order mark, surrounding whitespace, empty lines and lines that
+/// Parses a file with one credential per line. Surrounding whitespace, empty lines and lines that
 /// start with `#` are ignored.
 ///
 /// # Errors
 /// Returns an error message if the file has no credentials, because a server with no credentials would either refuse
 /// every client or admit every client.
 pub fn read(text: &str) -> Result<Vec<Credential<'_>>, &'static str> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = (1..).zip(text.lines().map(str::trim));
     let found: Vec<Credential<'_>> = lines
         .filter(|(_, whole)| !whole.is_empty() && !whole.starts_with('#'))
@@ -78,7 +77,7 @@ mod tests {
 
     #[test]
     fn parses_tokens_and_names_and_skips_comments() {
-        let text = "\u{feff}# who may\r\n\r\nsesame \t\r\n  ann:open:wide\r\n \t\r\n  # nobody\r\nbob/operator:x\nopen sesame: now";
+        let text = "# who may\r\n\r\nsesame \t\r\n  ann:open:wide\r\n \t\r\n  # nobody\r\nbob/operator:x\nopen sesame: now";
         let found = read(text).expect("the text has credentials");
         let parts: Vec<_> = found.iter().map(|one| (one.line, one.name, one.secret)).collect();
         assert_eq!(
@@ -96,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_file_without_a_token_is_refused() {
-        for text in ["", "\u{feff}", "\r\n \n", "# a token\n#another"] {
+        for text in ["", "\r\n \n", "# a token\n#another"] {
             assert!(read(text).is_err(), "{text:?}");
         }
     }

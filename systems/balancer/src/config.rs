@@ -9,7 +9,6 @@ mod lifecycle;
 mod ports;
 mod replicas;
 mod timeouts;
-mod trust;
 mod versions;
 
 pub use balancing::{BalancingConfig, KeyFrom};
@@ -22,7 +21,6 @@ pub(crate) use lifecycle::{Role, Words};
 pub use ports::{AdminConfig, ForwardedHeaders, TrafficConfig};
 pub use replicas::{Docker, Driver, ReplicaConfig, parse_address};
 pub use timeouts::Timeouts;
-pub use trust::ReplicaTrust;
 pub use versions::{Application, History};
 pub(crate) use versions::{Canary, PendingRelease, Scale, Version, WHOLE_SHARE};
 

@@ -125,13 +125,12 @@ pub(super) fn values_of(
         return Err(format!("{key} takes a string, not true or false"));
     }
     let values = match items {
+        Some(items) if items.is_empty() && key == "listen" => {
+            return Err("--listen needs at least one address".into());
+        }
         Some(items) if matches!(arg.get_action(), ArgAction::Append) => items,
         Some(items) if items.len() > 1 && !COMMA_LISTS.contains(&key) => {
             return Err(format!("{key} takes one value, not a list"));
-        }
-        // A program that has only the released `Common` options listens on the first address of Redis's `bind`.
-        None if table.is_none() && key == "listen" && arg.get_value_delimiter().is_none() => {
-            value.split(',').take(1).map(str::to_owned).collect()
         }
         Some(_) | None => vec![value],
     };

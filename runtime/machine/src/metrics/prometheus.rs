@@ -2,7 +2,7 @@
 //!
 //! The format requires that all series of a metric are adjacent, so the series of all cores are grouped by metric name,
 //! whatever their labels. Prometheus also expects times in seconds, whereas services count whole milliseconds, microseconds or nanoseconds.
-//! A duration is therefore exported twice: in its original unit and in seconds.
+//! A duration is therefore exported in seconds, and by default also under the name that its service gave it.
 
 use super::{Entry, Metrics, Totals, Value};
 use core::fmt::Write as _;
@@ -31,6 +31,7 @@ struct Series<'a> {
     /// If the histogram holds only recent values, these are the count and the sum of all values since startup. They are
     /// exported instead of the histogram's own count and sum.
     totals: Option<Totals>,
+    is_seconds_only: bool,
 }
 
 impl Metrics {
@@ -45,7 +46,7 @@ impl Metrics {
         let mut families: BTreeMap<&str, Vec<Series<'_>>> = BTreeMap::new();
         for (core, metrics) in cores.iter().enumerate() {
             let mut seen = BTreeSet::new();
-            for entry in &metrics.entries {
+            for (index, entry) in metrics.entries.iter().enumerate() {
                 let (name, labels) = match entry.name.split_once('{') {
                     Some((name, labels)) => {
                         (name, format!("core=\"{core}\",{}", labels.trim_end_matches('}')))
@@ -58,7 +59,9 @@ impl Metrics {
                 }
                 // Prometheus rejects a series that occurs twice, so only the first value is kept.
                 if seen.insert(&*entry.name) {
-                    family.push(Series { labels, entry, totals: metrics.totals.get(&entry.name).copied() });
+                    let totals = metrics.totals.get(&entry.name).copied();
+                    let is_seconds_only = metrics.seconds_only.iter().any(|range| range.contains(&index));
+                    family.push(Series { labels, entry, totals, is_seconds_only });
                 }
             }
         }
@@ -69,7 +72,9 @@ impl Metrics {
             match in_seconds(name).filter(|(renamed, _)| !families.contains_key(renamed.as_str())) {
                 Some((renamed, unit)) => {
                     write_family(&mut text, &renamed, &help, family, Some(unit));
-                    write_family(&mut text, name, &format!("{renamed} in {}", unit.name), family, None);
+                    if !family[0].is_seconds_only {
+                        write_family(&mut text, name, &format!("{renamed} in {}", unit.name), family, None);
+                    }
                 }
                 None => write_family(&mut text, name, &help, family, None),
             }
@@ -98,7 +103,7 @@ fn write_family(text: &mut String, name: &str, help: &str, family: &[Series<'_>]
         None => value.to_string(),
     };
     let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    for Series { labels, entry, totals } in family {
+    for Series { labels, entry, totals, .. } in family {
         let _ = match &entry.value {
             Value::Counter(count) => writeln!(text, "{name}{{{labels}}} {}", number((*count).into())),
             Value::Level(level) => writeln!(text, "{name}{{{labels}}} {}", number((*level).into())),
@@ -167,6 +172,19 @@ mod tests {
                 "# TYPE idle_us_total counter",
                 "idle_us_total{core=\"0\"} 1500000",
             ],
+        );
+    }
+
+    #[test]
+    fn original_unit_is_omitted_only_on_request() {
+        let mut metrics = Metrics::new();
+        metrics.in_seconds_only(|metrics| metrics.gauge("hop_ns", "latency", 500_000_000));
+        metrics.gauge("own_ms", "age", 2000);
+        let text = Metrics::prometheus(&[metrics]);
+        let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        assert_eq!(
+            samples,
+            ["hop_seconds{core=\"0\"} 0.5", "own_seconds{core=\"0\"} 2", "own_ms{core=\"0\"} 2000"]
         );
     }
 

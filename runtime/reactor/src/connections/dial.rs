@@ -84,8 +84,8 @@ impl<M> CoreContext<M> {
                 ..Handshake::default()
             };
             let purpose = match protocol {
-                Some(protocol) => Purpose::DialWithProtocol(&tls.server_name, protocol),
-                None => Purpose::Dial(&tls.server_name),
+                Some(protocol) => Purpose::DialWithProtocol(&tls, protocol),
+                None => Purpose::Dial(&tls),
             };
             if !self.begin_handshake(id, purpose, handshake) {
                 return id;

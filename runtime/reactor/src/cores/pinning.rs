@@ -133,7 +133,8 @@ impl<C> RuntimeConfig<C> {
         match self.cores.iter().find(|core| !allowed.contains(core)) {
             None => Ok((self.cores.clone(), self.pinned)),
             Some(core) => Err(ExitError::misuse(format!(
-                "core {core} is not available to this process: choose from {allowed:?}{}",
+                "core {core} is not available to this process: choose{} from {allowed:?}{}",
+                if names_options() { " --cores" } else { "" },
                 core_count_advice(&self.cores).map_or_else(String::new, |advice| format!("; {advice}"))
             ))),
         }

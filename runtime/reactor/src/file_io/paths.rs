@@ -4,7 +4,7 @@ use super::open_file::{OpenFile, Volume};
 use crate::syscall::check;
 use machine::file_io::{FileKind, FileReply, FileStatus, OpenFlags, PathChange};
 use std::fs::{self, DirEntry, File, FileType, Metadata};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
@@ -18,20 +18,10 @@ pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<OpenFile> {
         .truncate(flags.truncate)
         .create(flags.create)
         .create_new(flags.create_new)
-        // Without O_NONBLOCK, opening a FIFO waits for its other end.
-        .custom_flags(libc::O_NOCTTY | direct | if flags.regular_only { libc::O_NONBLOCK } else { 0 })
+        .custom_flags(libc::O_NOCTTY | direct)
         .open(path)?;
     let found = file.metadata()?;
     let kind = found.file_type();
-    if flags.regular_only {
-        if kind.is_dir() {
-            return Err(io::Error::from_raw_os_error(libc::EISDIR));
-        }
-        if !kind.is_file() {
-            return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
-        }
-        set_status_flags(&file, direct | if flags.append { libc::O_APPEND } else { 0 })?;
-    }
     let volume = kind.is_file().then(|| Volume::of(&file, found.dev())).flatten();
     Ok(OpenFile::new(file, kind, volume, flags))
 }
@@ -56,10 +46,7 @@ pub(super) fn list(path: &Path) -> io::Result<FileReply> {
 pub(super) fn change(path: &Path, change: PathChange) -> io::Result<()> {
     match change {
         PathChange::Write(bytes) => fs::write(path, bytes),
-        PathChange::Rename { allows_directory: false, .. } if fs::symlink_metadata(path)?.is_dir() => {
-            Err(io::Error::from_raw_os_error(libc::EISDIR))
-        }
-        PathChange::Rename { to, .. } => fs::rename(path, to),
+        PathChange::Rename { to } => fs::rename(path, to),
         PathChange::CreateDirectory => fs::create_dir(path),
         PathChange::CreateDirectories { is_durable: false } => fs::create_dir_all(path),
         PathChange::CreateDirectories { is_durable: true } => create_durable_directories(path),

@@ -25,7 +25,7 @@ impl<M> CoreContext<M> {
             FileRequest::Open(id, path, flags) => {
                 let report_blocking = self.blocking_reporter(ticket);
                 self.call_on_thread(ticket, move || {
-                    if flags.changes_file() && !flags.regular_only {
+                    if flags.changes_file() {
                         report_blocking(&path);
                     }
                     paths::open(&path, flags).map(|file| FileOutcome::Opened(id, path, file))

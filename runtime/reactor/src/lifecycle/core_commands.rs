@@ -79,7 +79,7 @@ impl<S: Service> Core<S> {
             CoreCommand::CollectMetrics(to) => {
                 let mut metrics = Metrics::new();
                 service.metrics(&mut metrics);
-                cx.write_metrics(&mut metrics);
+                metrics.in_seconds_only(|metrics| cx.write_metrics(metrics));
                 cx.send_metrics(to, metrics);
             }
             CoreCommand::CollectedMetrics(number, core, metrics) => {

@@ -193,7 +193,7 @@ impl ListenAddresses {
             Address::Name(host, _) if self.encrypts_dials => host.clone(),
             Address::Ip(_) | Address::Name(..) | Address::Unix(_) => return None,
         };
-        Some(machine::Tls { server_name })
+        Some(machine::Tls::new(server_name))
     }
 
     pub(crate) fn tls(&self) -> Option<Arc<dyn Provider>> {

@@ -367,7 +367,7 @@ mod tests {
         let last = client.next_child();
         client.spawn(last, &command(String::new()));
         client.flush();
-        assert!(matches!(client.receive().unwrap().what, ChildEvent::Unstarted(_)));
+        std::assert_matches!(client.receive().unwrap().what, ChildEvent::Unstarted(_));
     }
 
     #[test]
@@ -377,7 +377,7 @@ mod tests {
         client.spawn(child, &command(String::new()));
         client.flush();
         report(&supervisor, child, ChildEvent::Started { pid: NOBODY }, vec![PipeKind::Output]);
-        assert!(matches!(client.receive().unwrap().what, ChildEvent::Unstarted(_)));
+        std::assert_matches!(client.receive().unwrap().what, ChildEvent::Unstarted(_));
         report(&supervisor, child, ChildEvent::Killed(9), Vec::new());
         assert!(client.receive().is_none(), "no event should follow `Unstarted`");
         let mut buffer = [0; 256];

@@ -36,7 +36,7 @@ const STANDARD_ERROR_BIT: u8 = 8;
 /// A message to the supervisor.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Request {
-    Spawn(ChildId, Command),
+    Spawn(ChildId, Box<Command>),
     /// Sends a signal, given by its number, to a child.
     Signal(ChildId, i32),
     /// Makes this client an additional owner of a child.
@@ -119,7 +119,7 @@ pub(super) fn read_request(bytes: &[u8]) -> Option<Request> {
     let kind = reader.read_u8()?;
     let child = ChildId(reader.read_u64()?);
     let request = match kind {
-        SPAWN => Request::Spawn(child, spawn_options::unpack(reader.read_command()?)?),
+        SPAWN => Request::Spawn(child, spawn_options::unpack(reader.read_command()?)?.into()),
         SIGNAL => Request::Signal(child, reader.read_i32()?),
         ADOPT => Request::Adopt(child),
         ADD_CLIENT => Request::AddClient,
@@ -339,7 +339,7 @@ mod tests {
     fn requests_round_trip() {
         for command in [full_command(), Command { program: "true".into(), ..Command::default() }] {
             let bytes = write_spawn(ChildId(5), &command);
-            assert_eq!(read_request(&bytes), Some(Request::Spawn(ChildId(5), command)));
+            assert_eq!(read_request(&bytes), Some(Request::Spawn(ChildId(5), command.into())));
         }
         assert_eq!(read_request(&write_adopt(ChildId(7))), Some(Request::Adopt(ChildId(7))));
         assert_eq!(read_request(&write_add_client()), Some(Request::AddClient));

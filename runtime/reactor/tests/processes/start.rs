@@ -132,7 +132,7 @@ fn descriptors() {
             return;
         }
         println!("{count}: {status:?} {written}");
-        assert!(matches!(status, Some(3 | 5)), "{count} descriptors: {status:?} {written}");
+        std::assert_matches!(status, Some(3 | 5), "{count} descriptors: {status:?} {written}");
     }
     panic!("it never starts");
 }

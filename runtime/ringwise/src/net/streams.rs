@@ -109,12 +109,12 @@ impl TcpStream {
     }
 
     async fn open(to: Address, is_tls: bool) -> io::Result<Self> {
-        let tls = is_tls.then(|| Tls {
-            server_name: match &to {
+        let tls = is_tls.then(|| {
+            Tls::new(match &to {
                 Address::Name(host, _) => host.clone(),
                 Address::Ip(address) => address.ip().to_string().into(),
                 Address::Unix(_) => "localhost".into(),
-            },
+            })
         });
         Self::dial(Dial { to, from: None, tls, by: LocalCore::current().read_clock() + CONNECT_TIMEOUT })
             .await

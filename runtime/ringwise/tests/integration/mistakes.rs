@@ -45,7 +45,7 @@ impl Service for Mistaken {
             }
             Mistake::ListenTls => _ = cx.listen_tls(SocketAddr::from(([127, 0, 0, 1], 0))),
             Mistake::DialTls(to) => {
-                let tls = Some(Tls { server_name: "localhost".into() });
+                let tls = Some(Tls::new("localhost"));
                 cx.dial(Dial { to: to.into(), from: None, tls, by: cx.now() + Duration::from_secs(60) });
             }
             Mistake::OtherNode => {

@@ -28,7 +28,7 @@ async fn tls_stream_checks_the_name_of_a_tls_listener() -> io::Result<()> {
     let listener = TcpListener::bind_tls("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     assert_eq!(TcpStream::connect_tls(address).await.unwrap_err().kind(), ErrorKind::InvalidData);
-    let tls = Some(Tls { server_name: "node0".into() });
+    let tls = Some(Tls::new("node0"));
     let by = (Instant::now() + Duration::from_secs(5)).into();
     let client = TcpStream::dial(Dial { to: address.into(), from: None, tls, by }).await?;
     assert!(client.tls_session().is_some() && listener.accept().await?.0.tls_session().is_some());

@@ -69,7 +69,7 @@ impl Probe {
             "address" => cx.set_node_address(NodeId(1), (number > 0).then(|| at(9))),
             "reload" => cx.reload_config(),
             "dial" => {
-                let tls = Some(Tls { server_name: "node0".into() });
+                let tls = Some(Tls::new("node0"));
                 cx.dial_with_protocol(Dial { to: at(2), from: None, tls, by: cx.now() + SECOND }, "h2");
             }
             "note" => self.events.push(command.to_owned()),

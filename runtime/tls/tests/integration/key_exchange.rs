@@ -132,7 +132,7 @@ fn client_needs_one_round_trip_with_any_group() {
         let config = builder.unwrap().with_no_client_auth().with_single_cert(vec![certificate], key).unwrap();
         let server = ServerConnection::new(config.into()).unwrap();
         assert_eq!(
-            connect(ours.begin(Purpose::Dial("site")).unwrap(), server.into(), 5000),
+            connect(ours.begin(Purpose::Dial(&machine::Tls::new("site"))).unwrap(), server.into(), 5000),
             (group.name(), Full)
         );
     }

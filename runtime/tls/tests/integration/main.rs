@@ -36,7 +36,7 @@ impl Service for Mirror {
             Listening::Failed(why) => return cx.fail(&why),
         };
         let (name, server) = self.config;
-        let tls = Some(Tls { server_name: name.into() });
+        let tls = Some(Tls::new(name));
         let by = cx.now() + Duration::from_secs(60);
         let conn = cx.dial(Dial { to: server.map_or(own, Address::Ip), from: None, tls, by });
         cx.write(conn, b"early\n");

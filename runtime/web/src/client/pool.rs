@@ -335,7 +335,7 @@ impl<T> HttpClient<T> {
         let by = cx.now() + self.config.connect_timeout;
         let exchange = self.exchange(id);
         let Origin { address, tls_name } = exchange.origin.clone();
-        let tls = tls_name.map(|server_name| Tls { server_name });
+        let tls = tls_name.map(Tls::new);
         let conn = cx.dial(Dial { to: address, from: None, tls, by });
         exchange.conn = Some(conn);
         exchange.may_retry = false;

@@ -100,7 +100,7 @@ fn check(args: &Serve) -> Result<Config, ExitError> {
     let common = &args.common;
     args.check_guard()?;
     let port = args.port().or(args.tls_port()).ok_or_else(no_port)?;
-    let traffic = SocketAddr::new(common.listen, port);
+    let traffic = SocketAddr::new(common.main_address(), port);
     let admin = SocketAddr::new(args.admin_addresses().main(), args.admin_port);
     if args.tls_port() == Some(args.admin_port) && args.admin_port > 0 {
         return Err(ExitError::misuse(format!("--tls-port and --admin-port are both {}", args.admin_port)));

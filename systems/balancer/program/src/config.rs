@@ -189,7 +189,7 @@ impl Serve {
         // If the configuration file has `[app.NAME]` sections, the traffic port does not serve `/rep`, `/add` and `/rm`, so there is
         // nothing to guard.
         if self.sections.is_none() {
-            ports.check("--listen", self.common.listen, guard)?;
+            ports.check("--listen", self.common.main_address(), guard)?;
         }
         Ok(guard)
     }

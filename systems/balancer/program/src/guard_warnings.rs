@@ -23,7 +23,7 @@ type Mistake = (&'static str, String);
 /// Returns a sentence for each mistake.
 pub(super) fn find(args: &Serve, config: &Config) -> Vec<String> {
     let mut warnings: Vec<String> = in_lists(config, None).map(|(_, why)| why).collect();
-    warnings.extend(only_ipv6(args.common.addresses()));
+    warnings.extend(only_ipv6(&args.common.addresses()));
     warnings.extend(nginx_warnings::mistakes(args));
     let mut report = |place: &Place, (key, why): Mistake| {
         warnings.extend(place.sets(key).then(|| place.error_at(key, &why).sentence));

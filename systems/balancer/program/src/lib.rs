@@ -111,7 +111,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     doctor::before_start(count, CLIENTS)?;
     let addresses = handover.as_mut().map(UpgradeHandover::listen_addresses).unwrap_or_default();
     let mut ports = Ports::with(common, addresses)
-        .with_list("--listen", common.addresses())
+        .with_list("--listen", &common.addresses())
         .with_list("--admin-listen", &args.admin_addresses());
     if args.sections.is_some() {
         ports.allow_public();
@@ -120,7 +120,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     let managed = tls_config.managed.clone().unwrap_or_default();
     let port = ports.secure(&args.accept_options(), tls_config, args.port())?.ok_or_else(no_port)?;
     let public = ports.with_low_port_advice(args.low_port_advice());
-    let traffic = public.bind("--listen", "http", SocketAddr::new(common.listen, port), guard)?;
+    let traffic = public.bind("--listen", "http", SocketAddr::new(common.main_address(), port), guard)?;
     let admin = SocketAddr::new(args.admin_addresses().main(), args.admin_port);
     let admin = ports.bind("--admin-listen", "admin", admin, guard)?;
     let secure = public.bind_tls(traffic, guard)?;

@@ -151,7 +151,7 @@ pub(super) fn differences(args: &Serve, config: &Config) -> Vec<String> {
         if !targets.contains(&place.name) && has_unused_replicas(&app.config.handling) {
             warnings.push(place.error_at("fallback", UNUSED_REPLICAS).sentence);
         }
-        if has_only_localhost && !args.common.listen.is_loopback() {
+        if has_only_localhost && !args.common.main_address().is_loopback() {
             warnings.push(place.error_at("host", ONLY_LOCALHOST).sentence);
         }
         warnings.extend(in_forwarding(place, args, &app.config, !route.path.is_empty(), route.strips_path));

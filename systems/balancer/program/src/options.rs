@@ -10,14 +10,13 @@ use super::option_values::{
 };
 use super::route_options::RouteKeys;
 use super::rule_options::RuleOptions;
-use super::stop_times::with_drain_default;
+use super::stop_times::with_drain_help;
 use balancer::{AccessLogFormat, Algorithm, HashPair, Lifecycle, LogField, Matcher, Route, Sample};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use cli::network::ports::MainPort;
-use cli::network::server_options::ServerOptions;
-use cli::options;
 use cli::options::sections::Place;
 use cli::options::values::{self, one_of};
+use cli::options::{self, Common};
 use cli::security::login_options::LoginOptions;
 use cli::security::tls_options::{AcceptOptions, DialOptions};
 use machine::{Command, Signal};
@@ -93,10 +92,10 @@ pub(super) struct BeReplica {
 }
 
 #[derive(Args, Clone)]
-#[command(mut_args = with_drain_default)]
+#[command(mut_args = with_drain_help)]
 pub(super) struct Serve {
     #[command(flatten)]
-    pub(super) common: ServerOptions,
+    pub(super) common: Common,
     /// Port for client traffic; 0 picks a free port, shown in the READY line, and `none` leaves only --tls-port
     /// [default: 5000, or 80 with --acme-email]
     #[arg(long, env = "RINGWISE_PORT")]

@@ -195,7 +195,7 @@ impl Serve {
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
         let values: [(&str, &dyn Debug, &dyn Debug); 24] = [
-            ("listen", old.addresses(), new.addresses()),
+            ("listen", &old.addresses(), &new.addresses()),
             ("port", or_none(&plain_ports[0]), or_none(&plain_ports[1])),
             ("tls-port", or_none(&tls_ports[0]), or_none(&tls_ports[1])),
             (

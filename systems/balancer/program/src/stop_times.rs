@@ -2,7 +2,6 @@
 
 use super::option_values::NEVER;
 use clap::Arg;
-use cli::options::values;
 use std::time::Duration;
 
 /// The default for requests equals that of `--response-timeout`.
@@ -17,16 +16,12 @@ const WORKERS: Duration = Duration::from_secs(90);
 /// The default of `--queue-timeout`.
 pub(super) const QUEUE: Duration = Duration::from_secs(30);
 
-/// Stands for an absent `--drain-timeout`. All servers share that option's field, which is released and so cannot become an `Option`.
-const UNSET: Duration = Duration::MAX;
-
-/// Gives `--drain-timeout` the balancer's help and default, and leaves other options unchanged.
-pub(super) fn with_drain_default(arg: Arg) -> Arg {
+/// Gives `--drain-timeout` the balancer's help, and leaves other options unchanged.
+pub(super) fn with_drain_help(arg: Arg) -> Arg {
     if arg.get_id() != "drain_timeout" {
         return arg;
     }
-    let parse = |text: &str| if text == "default" { Ok(UNSET) } else { values::span(text) };
-    arg.default_value("default").hide_default_value(true).value_parser(parse).help(
+    arg.help(
         "How long open requests, streams and WebSockets may take to finish before their replica is stopped, or after SIGTERM \
          [default: 60s, but 10s after --restart-after]",
     )
@@ -41,8 +36,8 @@ pub(super) struct StopTimes {
 }
 
 impl StopTimes {
-    pub(super) fn new(drain: Duration, stop: Option<Duration>) -> Self {
-        let drain = (drain != UNSET).then(|| drain.min(NEVER));
+    pub(super) fn new(drain: Option<Duration>, stop: Option<Duration>) -> Self {
+        let drain = drain.map(|drain| drain.min(NEVER));
         Self {
             requests: drain.unwrap_or(REQUESTS),
             unhealthy: drain.unwrap_or(UNHEALTHY),

@@ -2,12 +2,12 @@
 
 use super::acme::Plan;
 use super::options::{DriverName, Section, Serve};
-use balancer::ReplicaTrust;
 use cli::options;
 use cli::options::values;
 use cli::process::logs::{self, Level};
 use cli::security::tls_options::AcceptOptions;
 use machine::Address;
+use machine::Trust;
 use reactor::ExitError;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -60,7 +60,7 @@ impl Serve {
     pub(super) fn certificate_plan(&self, files: &Credentials) -> Result<Plan, ExitError> {
         let hosts = self.sections.iter().flatten().flat_map(|section| &section.route.hosts);
         let hosts = hosts.map(ToString::to_string).collect();
-        Plan::new(&self.acme, hosts, files, self.common.listen, || self.state_directory())
+        Plan::new(&self.acme, hosts, files, self.common.main_address(), || self.state_directory())
     }
 
     /// Returns the advice for a privileged port if ACME is enabled. The runtime advises choosing a higher port. That advice does not work
@@ -138,14 +138,14 @@ impl Serve {
     }
 
     /// Returns the top-level reference to these options for outgoing TLS. Its fingerprint also changes if one of their files does.
-    pub(super) fn replica_trust(&self) -> ReplicaTrust {
+    pub(super) fn replica_trust(&self) -> Trust {
         let mut hasher = DefaultHasher::new();
         self.dial.tls_server_name.hash(&mut hasher);
         for path in [&self.dial.tls_ca, &self.dial.tls_client_cert] {
             let file = path.as_ref().and_then(|path| path.metadata().ok());
             (path, file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))).hash(&mut hasher);
         }
-        ReplicaTrust { name: Box::default(), fingerprint: hasher.finish() }
+        Trust { name: Box::default(), fingerprint: hasher.finish() }
     }
 
     /// Fails if a reload would switch TLS on or off. Applying only the other changes could send plain text where the

@@ -133,7 +133,7 @@ impl CoreView {
             name: name.into(),
             address_text: address.to_string().into(),
             address,
-            tls: server_name.map(|server_name| Tls { server_name }),
+            tls: server_name.map(Tls::new),
             is_http2,
             rotation: Rotation::In,
             leaving_since: None,

@@ -1,7 +1,6 @@
 //! How replicas are started and reached.
 
-use super::ReplicaTrust;
-use machine::{Address, Signal};
+use machine::{Address, Signal, Trust};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ pub struct ReplicaConfig {
     /// Whether requests and health checks use TLS. A reload does not change this setting.
     pub has_tls: bool,
     /// The settings with which the certificates of replicas are verified.
-    pub trust: ReplicaTrust,
+    pub trust: Trust,
     /// Whether requests and HTTP health checks use HTTP/2. A reload does not change this setting.
     pub has_http2: bool,
 }
@@ -54,7 +53,7 @@ impl ReplicaConfig {
             has_bash: false,
             shows_output: false,
             has_tls: false,
-            trust: ReplicaTrust::default(),
+            trust: Trust::default(),
             has_http2: false,
         }
     }

@@ -13,7 +13,7 @@ use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
 use crate::routing::Route;
-use machine::{ConnId, Dial, Instant, Ticket};
+use machine::{ConnId, Dial, Instant, Ticket, Tls};
 use std::sync::Arc;
 
 /// Health checks that lack a resource are reported at most this often.
@@ -268,7 +268,10 @@ impl Controller {
             }
             Action::CheckHealth(replica, at, by) => {
                 let check = pool.registry.health_check_of(replica);
-                let tls = pool.registry.tls_of(replica).map(|tls| pool.config.replicas.trust.apply(tls));
+                let tls = pool
+                    .registry
+                    .tls_of(replica)
+                    .map(|tls| Tls { trust: pool.config.replicas.trust.clone(), ..tls });
                 let dial = Dial { to: at, from: None, tls, by };
                 let is_http2 = match check {
                     HealthCheck::Connect => pool.config.health.awaits_http2_preface,

@@ -189,7 +189,7 @@ impl<S: Service<Config = Config, Message = Message>> Service for Http2<S> {
     }
 
     fn metrics(&self, into: &mut Metrics) {
-        self.service.metrics(into);
+        into.in_seconds_only(|into| self.service.metrics(into));
         self.multiplexer.write_metrics(into);
     }
 

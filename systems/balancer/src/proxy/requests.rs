@@ -16,7 +16,7 @@ use crate::http2;
 use crate::message::Context;
 use crate::replica_id::ReplicaIndex;
 use crate::rules::{Affinity, prefers_html, values_in};
-use machine::{Address, ConnId, Dial, Input};
+use machine::{Address, ConnId, Dial, Input, Tls};
 use wire::Outcome;
 use wire::http::{Asked, HEAD_CEILING, RequestHead, RequestReader, Target};
 
@@ -254,7 +254,7 @@ impl Proxy {
                 };
                 let by = cx.now() + self.config_of(conn).timeouts.connect;
                 let trust = &self.apps[self.pools[pool].app].config.replicas.trust;
-                let tls = replica.tls.clone().map(|tls| trust.apply(tls));
+                let tls = replica.tls.clone().map(|tls| Tls { trust: trust.clone(), ..tls });
                 let dial = Dial { to: replica.address.clone(), from: None, tls, by };
                 let to = if is_login {
                     http2::dial_private(dial, is_http2, cx)

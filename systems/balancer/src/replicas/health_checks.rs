@@ -69,7 +69,7 @@ impl ReplicaRegistry {
                 Some(Address::Ip(at)) => at.ip().to_string().into(),
                 Some(Address::Unix(_)) | None => "localhost".into(),
             };
-            Tls { server_name }
+            Tls::new(server_name)
         })
     }
 

@@ -35,8 +35,7 @@ use acl::AclOptions;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use cli::doctor::{self, Start};
 use cli::network::ports::Guard;
-use cli::network::server_options::ServerOptions;
-use cli::options;
+use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
 use cli::security::auth;
 use dht::{Announce, Config, Dht, Durability, Hooks, Limits, Network, Settings, Spread};
@@ -84,7 +83,7 @@ enum Action {
 #[derive(Args)]
 struct Serve {
     #[command(flatten)]
-    common: ServerOptions,
+    common: Common,
     #[command(flatten)]
     ports: PortOptions,
     #[command(flatten)]
@@ -256,7 +255,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let common = &common;
     let (mut ports, guard) = (common.ports(), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
-        ports.check("--listen", common.listen, guard)?;
+        ports.check("--listen", common.main_address(), guard)?;
     }
     if args.replication.is_enabled() {
         args.check_replicated()?;
@@ -292,12 +291,12 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         Some((picked, main)) => args.ports.bind_replicated(
             &ports,
             main,
-            common.listen,
+            common.main_address(),
             guard,
             args.replication.link_port,
             picked,
         )?,
-        None => args.ports.bind(&ports, main, common.listen, guard, this.as_ref(), core_count)?,
+        None => args.ports.bind(&ports, main, common.main_address(), guard, this.as_ref(), core_count)?,
     };
     if let Some((picked, main)) = picked.as_mut().zip(main).filter(|_| announce == Announce::Cores) {
         listeners.cluster_clients =

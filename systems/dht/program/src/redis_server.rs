@@ -1,7 +1,7 @@
 //! How the program differs when it is called as redis-server or valkey-server. `cli::options` reads that command line.
 
 use super::loading::REDIS_VERSION;
-use cli::network::server_options::ServerOptions;
+use cli::options::Common;
 use cli::options::ip_list::{self, IpList};
 use cli::options::is_redis_server;
 use cli::process::logs::{self, Level};
@@ -27,12 +27,12 @@ pub(super) fn announce_ready(has_tcp: bool) {
 }
 
 /// Applies `protected-mode` to a server without a password. Redis then serves only local clients, even if it binds all interfaces.
-pub(super) fn protect(common: &mut ServerOptions) {
-    let warning = if common.insecure_open && !common.listen.is_loopback() {
+pub(super) fn protect(common: &mut Common) {
+    let warning = if common.insecure_open && !common.main_address().is_loopback() {
         "everybody who can reach the server can use it without a password: set one with --requirepass"
     } else if common.addresses().iter().any(|ip| ip.is_unspecified()) {
         let local = IpList::new(common.addresses().iter().filter_map(without_wildcard));
-        common.set_addresses(local);
+        common.set_addresses(local.iter());
         "in protected mode, the server listens only on the loopback interface: set --requirepass or --protected-mode no"
     } else {
         return;

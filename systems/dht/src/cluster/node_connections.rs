@@ -73,7 +73,7 @@ impl NodeConnections {
         };
         let connection = |(index, node): (usize, &Node)| NodeConnection {
             address: Address::Ip(node.frame),
-            tls: tls.dials_nodes.then(|| Tls { server_name: server_name(index, node) }),
+            tls: tls.dials_nodes.then(|| Tls::new(server_name(index, node))),
             conn: None,
             is_accepted: false,
             is_full: false,

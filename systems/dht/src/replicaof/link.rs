@@ -77,7 +77,7 @@ impl Link {
         cx: &mut impl DhtContext,
     ) -> Self {
         let ReplicaOf { user, password, uses_tls, .. } = node.settings;
-        let tls = uses_tls.then(|| Tls { server_name: primary.host.as_str().into() });
+        let tls = uses_tls.then(|| Tls::new(primary.host.as_str()));
         let conn = cx.dial(Dial { to: primary.address(), from: None, tls, by: cx.now() + DIAL_TIMEOUT });
         if has_probe {
             send(conn, &[PROBE], cx);

@@ -9,9 +9,8 @@ use super::worker;
 use clap::Args;
 use cli::doctor;
 use cli::network::ports::{Guard, MainPort, Ports, no_port, tls_field};
-use cli::network::server_options::ServerOptions;
-use cli::options;
 use cli::options::values::{self, one_of};
+use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
 use cli::process::temporary::{SHARED_MEMORY, TemporaryFolder};
 use cli::sandbox::private_keys;
@@ -55,10 +54,10 @@ pub(super) struct Dispatcher {
 
 /// The options that `faas serve` and `faas dispatcher` share.
 #[derive(Args)]
-#[command(mut_args = drain::with_default)]
+#[command(mut_args = drain::with_help)]
 struct ServiceOptions {
     #[command(flatten)]
-    common: ServerOptions,
+    common: Common,
     /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and tasks
     /// wait until a `faas worker` connects. Both accept workers of either kind; a worker chooses with its --pull or --push
     #[arg(short, long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
@@ -368,8 +367,10 @@ impl Listeners {
     ) -> Result<Self, ExitError> {
         let guard = Guard::Token(cli.auth_file.is_some());
         let port = ports.secure(&cli.tls, cli.tls()?, port)?;
-        let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(cli.common.listen, port), guard);
-        let unused = SocketAddr::new(cli.common.listen, 0);
+        let bind = |name, port| {
+            ports.bind("--listen", name, SocketAddr::new(cli.common.main_address(), port), guard)
+        };
+        let unused = SocketAddr::new(cli.common.main_address(), 0);
         let (http, head, tls) = if role == Role::Dispatcher {
             (unused, "dispatcher".into(), None)
         } else if role == Role::MonitoredDispatcher {
@@ -410,7 +411,7 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
     let common = &cli.common;
     logs::want(common.log_level, common.log_format);
     let ports = common.ports();
-    ports.check("--listen", common.listen, Guard::Token(cli.auth_file.is_some()))?;
+    ports.check("--listen", common.main_address(), Guard::Token(cli.auth_file.is_some()))?;
     let tokens = cli.logins.tokens(&auth::tokens(cli.auth_file.as_deref())?)?;
     let shared_store = cli.store.shared()?;
     cli.check(role, shared_store.is_some())?;

@@ -34,7 +34,7 @@ impl<T> Socket<T> {
             Address::Ip(at) => at.ip().to_string().into(),
             Address::Name(name, _) | Address::Unix(name) => name.clone(),
         };
-        let tls = is_tls.then_some(Tls { server_name });
+        let tls = is_tls.then_some(Tls::new(server_name));
         Self {
             conn: cx.dial(Dial { to: address.clone(), from: None, tls, by: cx.now() + REPLY_TIMEOUT }),
             address,

@@ -6,7 +6,6 @@ use crate::commands::{FollowedCrontab, Server};
 use crate::single::{self, Serve};
 use crate::{CLIENT_PORT, node};
 use clap::Args;
-use cli::options::ip_list::IpList;
 use cli::process::logs::{self, Format, Level};
 use cli::process::temporary::TemporaryFolder;
 use cli::security::tls_options::DialOptions;
@@ -50,7 +49,7 @@ pub(super) fn run(args: Cron) -> Result<(), ExitError> {
     // PID 1 leaves this signal blocked. Until the node starts, there is nothing to drain.
     let quit = SigSet::from(Signal::SIGQUIT);
     let _ = quit.thread_unblock();
-    let crontab = FollowedCrontab::open(args.file, args.overlapping, serve.common.drain_timeout)?;
+    let crontab = FollowedCrontab::open(args.file, args.overlapping, serve.common.shutdown_timeout())?;
     if args.test {
         crontab.listing().for_each(|line| logs::print(&line));
         return Ok(());
@@ -127,11 +126,13 @@ fn lock(data: &Path) -> io::Result<File> {
 /// The jobs need no port, so neither the image's `RINGWISE_LISTEN` nor another program on the default port may prevent the start.
 fn choose_addresses(serve: &mut Serve) {
     let common = &mut serve.common;
-    if common.listen.is_unspecified() && serve.work.auth_file.is_none() && !common.insecure_open {
+    if common.main_address().is_unspecified() && serve.work.auth_file.is_none() && !common.insecure_open {
         logs::say(Level::Info, "without --auth-file, the page and the API listen only on 127.0.0.1");
-        common.set_addresses(IpList::new([Ipv4Addr::LOCALHOST.into()]));
+        common.set_addresses([Ipv4Addr::LOCALHOST.into()]);
     }
-    if CLIENT_PORT.parse() == Ok(serve.port) && TcpListener::bind((common.listen, serve.port)).is_err() {
+    if CLIENT_PORT.parse() == Ok(serve.port)
+        && TcpListener::bind((common.main_address(), serve.port)).is_err()
+    {
         logs::say(
             Level::Warn,
             &format!("port {CLIENT_PORT} is in use, so commands need the address in the READY line"),

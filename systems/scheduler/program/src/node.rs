@@ -11,7 +11,7 @@ use super::{CLIENTS, Work, load_monitor};
 use clap::Args;
 use cli::doctor;
 use cli::network::ports::{Guard, Ports, tls_field};
-use cli::network::server_options::ServerOptions;
+use cli::options::Common;
 use cli::options::ip_list::IpList;
 use cli::process::logs;
 use cli::security::auth;
@@ -40,7 +40,7 @@ const SEGMENT_BYTES: u64 = 2 << 20;
 #[command(mut_args = crate::drain::with_default)]
 pub(super) struct NodeOptions {
     #[command(flatten)]
-    pub(super) common: ServerOptions,
+    pub(super) common: Common,
     /// ID of this node in --cluster. With --join, the cluster chooses the ID by default
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
     pub(super) id: Option<u16>,
@@ -78,7 +78,7 @@ pub(super) struct NodeOptions {
 impl NodeOptions {
     /// Returns the options of the only founder of a cluster.
     pub(super) fn single(
-        common: ServerOptions,
+        common: Common,
         me: ClusterNode,
         key_file: PathBuf,
         links: LinkOptions,
@@ -191,7 +191,7 @@ pub(super) fn run_with(
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let founder = args.own_entry(kind)?;
-    let (option, listen) = listen_addresses(common.addresses(), founder.filter(|_| !args.is_single));
+    let (option, listen) = listen_addresses(&common.addresses(), founder.filter(|_| !args.is_single));
     let ip = listen.main();
     let mut ports = Ports::new(common).with_list("--listen", &listen);
     let (guard, link_guard) = (args.work.guard(), Guard::Key(args.key_file.is_some()));

@@ -5,8 +5,7 @@ use super::node::{self, NodeOptions};
 use super::{CLIENT_PORT, Work};
 use clap::Args;
 use cli::network::free_ports::{self, LASTING};
-use cli::network::server_options::ServerOptions;
-use cli::options;
+use cli::options::{self, Common};
 use cli::security::link_options::LinkOptions;
 use reactor::ExitError;
 use scheduler::{LINK_OFFSET, NodeKind};
@@ -17,7 +16,7 @@ use std::path::{Path, PathBuf};
 #[command(mut_args = crate::drain::with_default)]
 pub(super) struct Serve {
     #[command(flatten)]
-    pub(super) common: ServerOptions,
+    pub(super) common: Common,
     /// Port for the page and the API; 0 picks free ports, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     pub(super) port: u16,
@@ -62,10 +61,10 @@ pub(super) fn node_options(args: Serve) -> Result<NodeOptions, ExitError> {
             data.display()
         )));
     }
-    let mut free = free_ports::find_on_all(common.addresses().clone(), LASTING);
+    let mut free = free_ports::find_on_all(common.addresses(), LASTING);
     let mut address = |port: Option<u16>| {
         let port = port.filter(|port| *port != 0).or_else(|| free.next());
-        port.map(|port| SocketAddr::new(common.listen, port))
+        port.map(|port| SocketAddr::new(common.main_address(), port))
             .ok_or_else(|| ExitError::taken("there is no free port"))
     };
     let http = address(Some(port))?;

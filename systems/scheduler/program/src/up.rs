@@ -13,7 +13,6 @@ use clap::Args;
 use cli::doctor;
 use cli::network::free_ports::{self, LASTING};
 use cli::network::ports::{self, Guard, MainPort, Ports as Bound, no_port, tls_field};
-use cli::network::server_options::ServerOptions;
 use cli::options::ip_list::IpList;
 use cli::options::values;
 use cli::options::{self, Common};
@@ -41,7 +40,7 @@ const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 #[command(mut_args = crate::drain::with_default)]
 pub(super) struct Up {
     #[command(flatten)]
-    common: ServerOptions,
+    common: Common,
     /// Number of workers. One additional node starts as the leader. Later, any worker can be elected leader
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
@@ -72,7 +71,7 @@ pub(super) struct Up {
 #[derive(Args)]
 pub(super) struct ClientOptions {
     #[command(flatten)]
-    common: ServerOptions,
+    common: Common,
     /// Port for the web front end; 0 picks a free port, shown in the READY line; with none, only --tls-port is opened
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     port: MainPort,
@@ -295,7 +294,7 @@ fn node_spec(
         format!("--result-ttl={}s", args.work.result_ttl.as_secs().max(1)),
         format!("--snapshot-every={}", args.work.snapshot_every),
         format!("--spin-us={}", common.spin_us),
-        format!("--drain-timeout={}ms", common.drain_timeout.as_millis()),
+        format!("--drain-timeout={}ms", common.shutdown_timeout().as_millis()),
         format!("--hide={}", directory.dir.display()),
         format!("--tcp-keepalive={}ms", common.tcp_keepalive.as_millis()),
     ];
@@ -333,7 +332,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let (mut bound, guard) = (common.ports(), args.work.guard());
     // Check that the `--listen` address is permitted before searching for free ports, because the search binds ports on that
     // address.
-    bound.check("--listen", common.listen, guard)?;
+    bound.check("--listen", common.main_address(), guard)?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
     let all_tokens = args.work.logins.tokens(&tokens)?;
     let tls = &args.work.tls;
@@ -345,8 +344,8 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     doctor::before_start(1, CLIENTS)?;
     // The supervisor must be forked before any file is opened or any thread is started.
     let supervisor = ProcessSupervisor::fork(1)?;
-    let mut ports = Ports::new(common.addresses());
-    let wanted = if port == 0 { ports.free()? } else { SocketAddr::new(common.listen, port) };
+    let mut ports = Ports::new(&common.addresses());
+    let wanted = if port == 0 { ports.free()? } else { SocketAddr::new(common.main_address(), port) };
     let client = bound.bind("--listen", "client", wanted, guard)?;
     let tls_field = tls_field(bound.bind_tls(client, guard)?);
     let access = NodeAccess::new(tls, bound.requires_tls(), !tokens.is_empty())?;
@@ -401,7 +400,7 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
     let mut bound = common.ports();
     let port = bound.secure(&args.tls, tls, args.port.0)?.ok_or_else(no_port)?;
     let guard = Guard::Token(!tokens.is_empty());
-    let at = bound.bind("--listen", "client", SocketAddr::new(common.listen, port), guard)?;
+    let at = bound.bind("--listen", "client", SocketAddr::new(common.main_address(), port), guard)?;
     let tls_field = tls_field(bound.bind_tls(at, guard)?);
     let nodes = args.nodes.iter().map(|node| (node.at.to_string().into(), node.at.clone())).collect();
     let mut config = ClientPageConfig::new(at.into(), nodes);

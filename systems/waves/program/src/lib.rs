@@ -9,10 +9,9 @@ mod security;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use cli::doctor::{self, Start};
 use cli::network::ports::{self, Guard, MainPort, Ports};
-use cli::network::server_options::ServerOptions;
-use cli::options;
 use cli::options::ip_list::IpList;
 use cli::options::values;
+use cli::options::{self, Common};
 use cli::process::logs;
 use cli::security::auth;
 use graph::{Graph, GraphOptions, UNITS};
@@ -75,7 +74,7 @@ enum Balancing {
 #[derive(Args)]
 struct Up {
     #[command(flatten)]
-    common: ServerOptions,
+    common: Common,
     /// Port for the page and the HTTP interface; 0 picks free ports for everything, shown in the READY line, and
     /// `none` leaves only --tls-port
     #[arg(long, env = "RINGWISE_PORT", default_value = "7999")]
@@ -223,7 +222,7 @@ fn bind_unit_ports(
     (ports, guard): (&Ports, Guard),
 ) -> Result<(Network, Vec<SocketAddr>), ExitError> {
     let count = args.unit_ports.min(network.units().len());
-    let at = |port| SocketAddr::new(args.common.listen, port);
+    let at = |port| SocketAddr::new(args.common.main_address(), port);
     if main_port != 0 {
         let bind = |unit: &UnitSpec| ports.bind("--listen", "unit", at(unit.port), guard);
         let found: Result<Vec<_>, _> = network.units()[..count].iter().map(bind).collect();
@@ -232,8 +231,8 @@ fn bind_unit_ports(
     // With --processes, a unit's port is unbound whenever its process is not running. Choose ports below the ephemeral range, so that the
     // kernel does not give them to other sockets in the meantime.
     let found = match args.processes {
-        true => ports.bind_lasting("unit", args.common.listen, count, guard)?,
-        false => ports.bind_each("unit", args.common.listen, 0, count, guard)?,
+        true => ports.bind_lasting("unit", args.common.main_address(), count, guard)?,
+        false => ports.bind_each("unit", args.common.main_address(), 0, count, guard)?,
     };
     let mut units: Vec<UnitSpec> = network.units().to_vec();
     for (unit, at) in units.iter_mut().zip(&found) {
@@ -249,7 +248,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
     logs::want(common.log_level, common.log_format);
     let full_tokens = auth::tokens(args.auth_file.as_deref())?;
     let (mut ports, guard) = (common.ports(), Guard::Token(!full_tokens.is_empty()));
-    ports.check("--listen", common.listen, guard)?;
+    ports.check("--listen", common.main_address(), guard)?;
     let (port, tokens) = args.security.apply(&mut ports, args.port.0, &full_tokens)?;
     let settings = settings(args)?;
     let (network, label) = load_network(args)?;
@@ -263,7 +262,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
     let supervisor = args.processes.then(|| ProcessSupervisor::fork(1)).transpose()?;
     let cores = if args.processes { 1 } else { reactor::core_count(&common.cores()) };
     doctor::before_start(cores, CLIENTS)?;
-    let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
+    let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.main_address(), port), guard);
     let at = bind("http", port)?;
     let tls_at = ports.bind_tls(at, guard)?;
     let page_port = args.page_port.unwrap_or(if port == 0 { 0 } else { 3000 });
@@ -342,7 +341,7 @@ fn up_multiprocess(
         waves: config,
         member: 0,
         key: options::random().map_err(|error| ExitError::misuse(format!("/dev/urandom: {error}")))?,
-        ip: common.listen,
+        ip: common.main_address(),
         balancer_at,
         socket_directory: None,
         full_tokens,

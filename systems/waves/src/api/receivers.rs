@@ -56,7 +56,7 @@ impl Receiver {
             _ => name.trim_matches(['[', ']']).parse().ok(),
         };
         let to = ip.map_or_else(|| Address::Name(name.into(), port), |ip| Address::Ip((ip, port).into()));
-        let tls = is_tls.then(|| Tls { server_name: name.into() });
+        let tls = is_tls.then(|| Tls::new(name));
         Some(Self { to, tls, host: host.into(), path: path.into() })
     }
 

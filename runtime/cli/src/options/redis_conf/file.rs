@@ -84,7 +84,7 @@ impl File {
     }
 
     fn read_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.read(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}'))
+        self.read(&crate::text::decode_with_comments(bytes)?)
     }
 
     fn add(&mut self, name: String, arguments: Vec<String>) -> Result<(), String> {

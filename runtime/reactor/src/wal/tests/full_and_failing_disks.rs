@@ -148,7 +148,7 @@ fn failed_group_is_rewritten_to_another_segment() {
         assert_eq!(log.given_up(), 1);
         let position = append(&mut log, 20..30);
         let events = run_disk(&mut log);
-        assert!(matches!(events[..], [StorageEvent::LogDurable(upto)] if upto >= position), "{events:?}");
+        std::assert_matches!(events[..], [StorageEvent::LogDurable(upto)] if upto >= position, "{events:?}");
         store(&mut log, 30..40);
         let found = directory.reopen(log);
         let short: Vec<_> = found

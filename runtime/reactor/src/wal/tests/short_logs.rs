@@ -84,7 +84,7 @@ fn silent_loss(seed: u64, is_graceful: bool, ignores_watermark: bool) -> Option<
                 (found, Ok(_)) if found != whole => return Some(case),
                 (_, Ok(_)) => {}
                 (found, Err(error)) => {
-                    assert!(matches!(error, LogError::Damaged(_)), "{case}: {error:?}");
+                    std::assert_matches!(error, LogError::Damaged(_), "{case}: {error:?}");
                     assert!(whole.starts_with(&found) || name.ends_with("snapshot"), "{case}");
                 }
             }

@@ -207,7 +207,7 @@ async fn move_while_receiving(mut stream: TcpStream, core: Core<Vec<u8>>) -> Res
 fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
     let app = App::with_state(Vec::new).accept_tls(address(ECHO), echo).main(async |core| {
         assert_eq!(TcpStream::connect_tls(address(ECHO)).await.unwrap_err().kind(), ErrorKind::InvalidData);
-        let tls = Some(ringwise::Tls { server_name: "echo".into() });
+        let tls = Some(ringwise::Tls::new("echo"));
         let dial = |to| {
             TcpStream::dial(ringwise::Dial { to, from: None, tls: tls.clone(), by: core.now() + 60 * SECOND })
         };
@@ -244,7 +244,7 @@ fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
 #[cfg(feature = "tls")]
 async fn connect_without_an_app() -> std::io::Result<()> {
     let listener = TcpListener::bind_tls("127.0.0.1:0").await?;
-    let tls = Some(ringwise::Tls { server_name: "echo".into() });
+    let tls = Some(ringwise::Tls::new("echo"));
     let by = (ringwise::time::Instant::now() + 60 * SECOND).into();
     let mut client =
         TcpStream::dial(ringwise::Dial { to: listener.local_addr()?.into(), from: None, tls, by }).await?;

@@ -1,6 +1,7 @@
 //! An app inside a service that forwards none of the optional hidden methods.
 
 use ringwise::app::{App, AppService};
+use ringwise::net::{TcpListener, TcpStream};
 use ringwise::prelude::*;
 use ringwise::{ListenerId, Listening, Parcel, sim};
 use std::sync::Arc;
@@ -42,17 +43,17 @@ impl Service for OuterService {
 fn streams_work_inside_another_service() {
     let has_passed = Arc::new(AtomicBool::new(false));
     let result = has_passed.clone();
-    let app = App::new().main(async move |core| {
-        let mut listener = core.listen("127.0.0.1:0").await?;
-        let mut client = core.connect(listener.local_address()).await?;
-        let mut server = listener.accept().await;
+    let app = App::new().main(async move |_| {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let mut client = TcpStream::connect(listener.local_addr()?).await?;
+        let (mut server, _) = listener.accept().await?;
         client.write_all(b"hello").await?;
         client.shutdown().await?;
         assert_eq!(server.next_bytes(5).await?, b"hello");
         assert_eq!(server.next_chunk().await?, None);
         client.abort();
         while server.write_all(b"late").await.is_ok() {
-            core.sleep(Duration::from_millis(100)).await;
+            ringwise::sleep(Duration::from_millis(100)).await;
         }
         result.store(true, Ordering::Relaxed);
         std::future::pending().await

@@ -96,7 +96,7 @@ fn replacement_options(args: &NodeOptions) -> Vec<String> {
     options.extend(work.cpu.map(|cpus| format!("--cpu={cpus}")));
     options.extend(work.memory_mb.map(|mib| format!("--memory-mb={mib}")));
     options.push(format!("--result-ttl={}s", work.result_ttl.as_secs().max(1)));
-    options.push(format!("--drain-timeout={}ms", args.common.drain_timeout.as_millis()));
+    options.push(format!("--drain-timeout={}ms", args.common.shutdown_timeout().as_millis()));
     options.extend(work.allow_unrestricted.then(|| "--allow-unrestricted".into()));
     options.extend(
         work.logins.read_token_file.iter().map(|file| format!("--read-token-file={}", file.display())),
@@ -108,7 +108,8 @@ pub(super) fn cron(args: &NodeOptions, launcher: Option<Launcher>) -> CronConfig
     let (foreground, at_shutdown) = args.foreground.unzip();
     CronConfig {
         helpers: Some(Helpers { launcher, has_sendmail: args.work.jobs.has_sendmail() }),
-        at_shutdown: at_shutdown.unwrap_or_else(|| crate::drain::of_imported_jobs(args.common.drain_timeout)),
+        at_shutdown: at_shutdown
+            .unwrap_or_else(|| crate::drain::of_imported_jobs(args.common.shutdown_timeout())),
         foreground,
     }
 }

@@ -113,7 +113,7 @@ impl Registration {
             ExitError::unreadable(format!(
                 "the data belongs to {} on {}, with ports {} and {}. Start it with its original options, or join with \
                  an empty --data directory",
-                self.node(args.common.listen).name(),
+                self.node(args.common.main_address()).name(),
                 self.host,
                 self.port,
                 self.link_port
@@ -174,7 +174,7 @@ pub(super) fn registration(
 
 /// Tries the addresses of `--join` in turn, until the cluster has accepted or refused the node.
 fn register(args: &NodeOptions, kind: NodeKind, key: Option<&Key>) -> Result<Registration, ExitError> {
-    let ports = choose_ports(&args.join, args.common.addresses())?;
+    let ports = choose_ports(&args.join, &args.common.addresses())?;
     let seeds = &args.join.join;
     let began = Instant::now();
     let mut attempt = 0;
@@ -210,7 +210,7 @@ fn ask(
     let at = values::socket(&address).map_err(ExitError::machine)?;
     let local = local_ip(at).map_err(|error| ExitError::machine(error.to_string()))?;
     let is_remote = !at.ip().is_loopback();
-    if is_remote && args.common.listen.is_loopback() {
+    if is_remote && args.common.main_address().is_loopback() {
         return Err(ExitError::misuse(format!(
             "other machines cannot reach a node on a loopback address: add --listen {local}"
         ))
@@ -242,7 +242,7 @@ fn ask(
 }
 
 fn given_host(args: &NodeOptions) -> Option<String> {
-    let listen = args.common.listen;
+    let listen = args.common.main_address();
     args.join.advertise.clone().or_else(|| (!listen.is_unspecified()).then(|| listen.to_string()))
 }
 
