@@ -282,9 +282,9 @@ def check(first, second, buffer):
     assert copies.call("pool.submit(check, state, tasks.State.PAID, large)", then=then) == "('1 by name', True, 4)"
 
 
-def test_a_released_client_runs_its_own_code_after_a_task_by_name(copies, tmp_path):
+def test_the_previous_client_runs_its_own_code_after_a_task_by_name(copies, tmp_path):
     package = tmp_path / "released.zip"
-    subprocess.run(["git", "archive", "-o", package, "6e15616:systems/faas/client/src"], cwd=ROOT, check=True)
+    subprocess.run(["git", "archive", "-o", package, "3951a84f:systems/faas/client/src"], cwd=ROOT, check=True)
     program = """
         from store.tasks import copyable
 

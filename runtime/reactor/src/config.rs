@@ -11,7 +11,7 @@ use crate::supervisor::ProcessSupervisor;
 use crate::wal::WalOptions;
 use crate::wal::errors::LogError;
 use crate::wal::generations::RecoveryScope;
-use crate::work::WorkOptions;
+use crate::work_options::WorkOptions;
 use machine::{Metrics, NodeId};
 use std::path::PathBuf;
 use std::time::Duration;

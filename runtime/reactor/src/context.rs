@@ -18,7 +18,7 @@ use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
 use crate::udp::UdpSockets;
 use crate::wal::storage::Storage;
-use crate::work::WorkOptions;
+use crate::work_options::WorkOptions;
 use machine::buffer_budget::{Budget, Buffers as _};
 use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;

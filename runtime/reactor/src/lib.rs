@@ -67,6 +67,7 @@ mod unpin;
 mod waker_cell;
 pub mod wal;
 mod work;
+mod work_options;
 
 pub use cluster::ClusterConfig;
 pub use config::{MetricsHook, ReloadFn, RuntimeConfig};
@@ -106,4 +107,4 @@ pub use wal::generations::{lock_directory, read_logs};
 pub use wire::advice::option_or_api;
 pub use wire::auth;
 pub use wire::cluster_auth::Key as ClusterKey;
-pub use work::WorkOptions;
+pub use work_options::WorkOptions;

@@ -39,7 +39,7 @@ use crate::wal::generations::{Generations, RecoveryScope};
 use crate::wal::shared_reading::{SharedReader, TaskChannel};
 use crate::wal::storage::Storage;
 use crate::wal::{Preparation, WalOptions};
-use crate::work::WorkOptions;
+use crate::work_options::WorkOptions;
 use flume::{Receiver, Sender};
 use machine::buffer_budget::{Budget, SharedTotal};
 use machine::{CoreId, Recovered, Seed, Service, ShardInfo, Timers};
@@ -139,7 +139,8 @@ where
     S::Config: Clone + Send,
 {
     let stand_in = config.stand_in.take().filter(|_| config.data.is_some());
-    let stand_in = stand_in.map(|stand_in| stand_in.listen(&config)).transpose()?;
+    let stand_in =
+        stand_in.map(|stand_in| stand_in.listen(&config.listen, config.limits.keepalive)).transpose()?;
     let (cpus, is_pinned) = config.chosen_cores()?;
     let signals = owner.catch_signals(&config)?;
     let restarter = Restarter::new();

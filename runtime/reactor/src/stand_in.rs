@@ -4,8 +4,8 @@
 //! listening sockets that the cores use later. If a connection is still in a socket's backlog when the recovery ends, a
 //! core accepts it.
 
-use crate::config::RuntimeConfig;
 use crate::lifecycle::fatal::ExitError;
+use crate::listeners::ListenAddresses;
 use crate::listeners::descriptor_reserve::descriptor_limit;
 use socket2::Socket;
 use std::collections::VecDeque;
@@ -33,7 +33,7 @@ const INPUT_MAX: usize = 1024 * 1024;
 /// The maximum number of bytes per read from a connection.
 const READ_SIZE: usize = 16 * 1024;
 
-/// Answers clients in place of a service that is recovering its data. See [`RuntimeConfig::stand_in`].
+/// Answers clients in place of a service that is recovering its data. See [`RuntimeConfig::stand_in`](crate::RuntimeConfig::stand_in).
 pub trait StandIn {
     /// The state of one connection.
     type Session: Default;
@@ -61,7 +61,7 @@ pub struct StandInConfig {
 }
 
 impl StandInConfig {
-    /// The addresses must be reserved in [`RuntimeConfig::listen`], and the service must be listening on them by the time `on_ready` is
+    /// The addresses must be reserved in `RuntimeConfig::listen`, and the service must be listening on them by the time `on_ready` is
     /// called. Clients of a port that accepts TLS wait until the recovery is over.
     pub fn new(addresses: Vec<SocketAddr>, mut stand_in: impl StandIn + Send + 'static) -> Self {
         let serve: Serve = Box::new(move |listeners, recovery, is_interrupted| {
@@ -71,11 +71,12 @@ impl StandInConfig {
     }
 
     /// Starts listening, and returns the function that answers the clients on the main thread.
-    pub(crate) fn listen<C>(
+    pub(crate) fn listen(
         self,
-        config: &RuntimeConfig<C>,
-    ) -> Result<impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection> + use<C>, ExitError> {
-        let listeners = config.listen.listen_early(&self.addresses, config.limits.keepalive)?;
+        reserved: &ListenAddresses,
+        keepalive: Duration,
+    ) -> Result<impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection> + use<>, ExitError> {
+        let listeners = reserved.listen_early(&self.addresses, keepalive)?;
         Ok(move |recovery: &Recovery, is_interrupted: &dyn Fn() -> bool| {
             (self.serve)(&listeners, recovery, is_interrupted)
         })

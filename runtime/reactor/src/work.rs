@@ -8,14 +8,12 @@ use crate::lifecycle::commands::CoreCommand;
 use crate::lifecycle::signals::with_signals_unblocked;
 use crate::thread_pool::ThreadPool;
 use crate::timers::RuntimeTimer;
+use crate::work_options::STACK_BYTES;
 use machine::{Parcel, Ticket, WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-/// The stack size of a pool thread. It equals the usual stack size of a main thread on Linux, because interpreters and other C libraries
-/// expect that much stack.
-const STACK_BYTES: usize = 8 << 20;
 /// If a pool thread cannot be started, for example because the limit on processes is reached, the core tries again after this interval.
 const START_RETRY_EVERY: Duration = Duration::from_millis(100);
 /// The amount that a pool thread adds to its nice value. Linux then gives that thread about a ninth of the scheduling
@@ -24,22 +22,6 @@ const START_RETRY_EVERY: Duration = Duration::from_millis(100);
 const NICE_INCREMENT: i32 = 10;
 
 static POOL: ThreadPool = ThreadPool::new("work", WORK_THREADS_MAX, STACK_BYTES);
-
-/// The settings of the threads that run blocking work. All runs of a process share these threads.
-#[derive(Clone, Copy, Debug)]
-pub struct WorkOptions {
-    /// Whether blocking work runs at a lower priority than the cores, which is the default. Turn this off if a few jobs can hold up all
-    /// clients. For example, the clients of `dht` wait while a long script runs.
-    pub lowers_priority: bool,
-    /// The stack size of a new thread, 8 MiB by default. A whole stack counts towards `ulimit -d`, even if it is never touched.
-    pub stack_bytes: usize,
-}
-
-impl Default for WorkOptions {
-    fn default() -> Self {
-        Self { lowers_priority: true, stack_bytes: STACK_BYTES }
-    }
-}
 
 /// Lowers this thread's priority once, so that a pool full of computations does not starve the cores.
 fn lower_priority() {

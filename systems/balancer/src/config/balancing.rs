@@ -1,6 +1,6 @@
 //! How requests are spread over replicas.
 
-use crate::balancing::Algorithm;
+use crate::balancing::key_owners::Algorithm;
 
 /// The choice of a replica for a request, and the limits on each replica's load.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use dht_data::commands::acl_rules::rule_context;
 use dht_data::config::Limits;
 use dht_data::config::settings::Settings;
 use dht_data::keyspace::common::Common;
-use dht_data::keyspace::moves::WHOLE_BYTES_MAX;
+use dht_data::keyspace::store::WHOLE_BYTES_MAX;
 use dht_data::keyspace::stores::Stores;
 
 #[derive(Debug)]

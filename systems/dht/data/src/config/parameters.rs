@@ -121,6 +121,15 @@ impl ConfigChange {
     }
 }
 
+impl Settings {
+    /// Returns these settings after the changes.
+    #[must_use]
+    pub fn with(mut self, changes: impl IntoIterator<Item = ConfigChange>) -> Self {
+        changes.into_iter().for_each(|change| change.apply(&mut self));
+        self
+    }
+}
+
 /// Parameters of Redis whose values are fixed in this server.
 const FIXED: &[(&str, &str)] = &[
     ("min-replicas-to-write", "0"),

@@ -5,7 +5,6 @@ use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::harmless_settings::HarmlessSettings;
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::message_window::MessageWindow;
-use crate::config::parameters::ConfigChange;
 use crate::config::replica_of::ReplicaOf;
 use core::time::Duration;
 
@@ -34,15 +33,6 @@ pub struct Settings {
     pub encoding: EncodingParameters,
     /// The settings of Redis that are only reported.
     pub harmless: HarmlessSettings,
-}
-
-impl Settings {
-    /// Returns these settings after the changes.
-    #[must_use]
-    pub fn with(mut self, changes: impl IntoIterator<Item = ConfigChange>) -> Self {
-        changes.into_iter().for_each(|change| change.apply(&mut self));
-        self
-    }
 }
 
 impl Default for Settings {

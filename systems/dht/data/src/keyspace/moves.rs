@@ -12,9 +12,6 @@ use crate::keyspace::stores::Stores;
 use state::table::{Detached, Object};
 use state::{Entry, Slot};
 
-/// A value of up to this many bytes is logged whole.
-pub const WHOLE_BYTES_MAX: usize = 64 * 1024;
-
 /// Whether a move of `entry` between two slots may be logged as such. A shard that imports one of the slots has no access to the other
 /// key, so it needs the whole value. So does a static node that restarts without the source's slot.
 /// All stores of a node give the same answer.
@@ -69,6 +66,7 @@ mod tests {
     use super::*;
     use crate::config::Durability;
     use crate::keyspace::apply::apply;
+    use crate::keyspace::store::WHOLE_BYTES_MAX;
     use crate::sharding::slot_ranges::SlotRanges;
     use machine::Seed;
     use state::{Expiry, Value};

@@ -10,7 +10,6 @@ use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
-use crate::keyspace::moves::WHOLE_BYTES_MAX;
 use crate::keyspace::ownership::Ownership;
 use crate::keyspace::pending_jobs::PendingJobs;
 use crate::keyspace::programs::Programs;
@@ -26,6 +25,9 @@ use machine::{Rng, Seed, WallTime};
 use state::table::{Compactor, Detached, EntryLocation, Object, Place};
 use state::{Slot, SlotSet, Table};
 use std::sync::Arc;
+
+/// A value of up to this many bytes is logged whole when its key is renamed, moved or copied.
+pub const WHOLE_BYTES_MAX: usize = 64 * 1024;
 
 /// A removed object of at least this many bytes is freed in steps.
 const FREE_LATER_MIN: usize = 256 * 1024;
