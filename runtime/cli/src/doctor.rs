@@ -34,24 +34,11 @@ impl Start {
     }
 }
 
-/// Converts a number of connections into a `Start` by calling [`Start::on_all_cores`]. Programs written for the first release rely on
-/// this conversion.
-impl From<usize> for Start {
-    fn from(connections: usize) -> Self {
-        Self::on_all_cores(connections)
-    }
-}
-
-/// Runs all checks and prints the findings to standard output.
+/// Runs all checks and prints the findings to standard output, together with `others`, which are specific to the program.
 ///
 /// # Errors
 /// Fails with exit status 3 if any check fails.
-pub fn show(start: impl Into<Start>) -> Result<(), ExitError> {
-    show_with(start.into(), Vec::new())
-}
-
-/// Like [`show`], with additional findings that are specific to the program.
-pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
+pub fn show(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     // Raise the limits first, as the program does at startup.
     let _ = (raise_locked_memory(), raise_open_files());
     let mut findings = examine_with_children(&needs(start.cores, start.connections), start.children);
@@ -70,9 +57,9 @@ pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     }
 }
 
-/// Like [`show_with`], but also runs the trials, which start this program with `--help`. They fork, so no other thread may exist.
+/// Like [`show`], but also runs the trials, which start this program with `--help`. They fork, so no other thread may exist.
 pub fn show_with_trials(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
-    show_with(start, run_trials().into_iter().chain(others).collect())
+    show(start, run_trials().into_iter().chain(others).collect())
 }
 
 /// Raises resource limits, prepares the heap, and checks the requirements for starting. If the limit on open files is too low for

@@ -374,8 +374,8 @@ fn subcommand<T: CommandFactory>(args: &[OsString]) -> Option<(String, Option<Pa
     Some((name.to_owned(), matches.try_get_one::<PathBuf>("config").ok().flatten().cloned()))
 }
 
-/// Supports the environment variables of renamed options. An option keeps its former name as an alias, and if the variable for
-/// that alias is set, its value becomes the option's default.
+/// Supports the environment variables of aliases, such as `RINGWISE_MAXMEMORY` for Redis's name of an option. If such a variable is
+/// set, its value becomes the option's default.
 fn with_alias_variables(command: Command, name: &str) -> Command {
     let Some(sub) = command.find_subcommand(name) else { return command };
     let mut found = Vec::new();
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn former_option_names_work_on_the_command_line_and_in_the_file() {
+    fn aliases_work_on_the_command_line_and_in_the_file() {
         let path = file("earlier", "old-port = 7\n");
         assert_eq!(parsed("x serve --old-port 8"), Ok("8 127.0.0.1 [] 10s".into()));
         assert_eq!(parsed(&format!("x serve --config {path}")), Ok("7 127.0.0.1 [] 10s".into()));

@@ -2,7 +2,7 @@
 //! connection of another core, it forwards the call to its own instance on that core.
 //!
 //! The call cannot be sent as a message, because the message type belongs to the service and not to the component. A
-//! new kind of event would not work either, because existing services would not pass it on to the component. Services
+//! new kind of event would not work either, because every service would have to pass it on to the component. Services
 //! already pass on timer events, so a call is delivered as an `on_timer` event with the component's timer id. The call
 //! travels through the same queue as the messages between cores, so it stays in order with them.
 

@@ -64,9 +64,6 @@ struct DialledLink {
     target: Option<Target>,
     conn: Option<ConnId>,
     is_up: bool,
-    /// Whether the next handshake includes a link number (see `link_order`). The number is sometimes omitted, because
-    /// nodes that run the first release refuse a handshake that has one.
-    is_numbered: bool,
     failures: u32,
     redial_at: Option<Instant>,
     /// The number of consecutive checks that found data in flight and no recent acknowledgement.
@@ -75,16 +72,7 @@ struct DialledLink {
 
 impl DialledLink {
     fn new(node: NodeId, target: Option<Target>) -> Self {
-        Self {
-            node,
-            target,
-            conn: None,
-            is_up: false,
-            is_numbered: true,
-            failures: 0,
-            redial_at: None,
-            silent_checks: 0,
-        }
+        Self { node, target, conn: None, is_up: false, failures: 0, redial_at: None, silent_checks: 0 }
     }
 }
 

@@ -44,7 +44,7 @@ pub struct RuntimeConfig<C> {
     pub wal_options: WalOptions,
     /// Which logs a core recovers at startup.
     pub recovery: RecoveryScope,
-    /// Words the error of a failed recovery for the operator.
+    /// Converts the error of a failed recovery into a message for the operator.
     #[doc(hidden)]
     pub recovery_advice: fn(LogError) -> ExitError,
     /// Answers clients while the cores recover their data. It is not used if the recovery is quick.

@@ -38,7 +38,9 @@ pub mod resp;
 pub mod sse;
 #[cfg(feature = "protocols")]
 pub mod websocket;
+mod words;
 
 pub use duration::parse_duration;
 pub use memory_amount::parse_bytes;
 pub use outcome::{BLOB_MIN, Outcome};
+pub use words::split_words;

@@ -51,7 +51,7 @@ pub struct Config {
 
     /// The facts about the machine and the process.
     pub host: Arc<Host>,
-    /// The means by which the service reaches the program around it.
+    /// Callbacks into the program that runs the service.
     pub hooks: Hooks,
     /// The settings that only simulations use.
     pub testing: Testing,
@@ -82,7 +82,7 @@ pub struct Host {
     pub started_at: WallTime,
 }
 
-/// The means by which the service reaches the program around it.
+/// Callbacks into the program that runs the service.
 #[derive(Clone, Debug, Default)]
 pub struct Hooks {
     /// Starts the shutdown of the process and returns immediately. `None` if clients may not request a shutdown.

@@ -86,7 +86,7 @@ pub use log::{LOG_VERSION, export, import};
 pub use membership::view::{Standing, View};
 pub use service::Dht;
 
-/// The means by which a server in Redis's place writes Redis's files.
+/// Types for writing RDB dumps when `dht` replaces Redis.
 pub mod dumps {
     pub use crate::config::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals};
     pub use crate::log::marks::MarkReader;

@@ -198,7 +198,7 @@ impl Receiver {
         while self.is_idle()
             && let Some(order) = self.orders.pop_front()
         {
-            if let Some(status) = self.answerout_change(&order, node) {
+            if let Some(status) = self.answer_without_change(&order, node) {
                 self.answer(&order, status);
                 continue;
             }
@@ -226,7 +226,7 @@ impl Receiver {
     }
 
     /// Returns the reply to an order that is refused or has no effect.
-    fn answerout_change(&self, order: &Order, node: &Node<'_>) -> Option<Result<&'static str>> {
+    fn answer_without_change(&self, order: &Order, node: &Node<'_>) -> Option<Result<&'static str>> {
         let Upstream { primary, contents, is_set_by_command } = node.upstream;
         let lacks_data = match contents {
             Contents::Own => false,

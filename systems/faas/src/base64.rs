@@ -15,7 +15,7 @@ static LENIENT: LazyLock<Encoding> = LazyLock::new(|| {
 });
 
 /// Decodes base64 text. The error has the position of the first invalid byte.
-pub(crate) fn decode(text: &[u8]) -> Result<Vec<u8>, DecodeError> {
+pub fn decode(text: &[u8]) -> Result<Vec<u8>, DecodeError> {
     let mut digits = text;
     for _ in 0..2 {
         digits = digits.trim_ascii_end().strip_suffix(b"=").unwrap_or(digits);
@@ -24,7 +24,7 @@ pub(crate) fn decode(text: &[u8]) -> Result<Vec<u8>, DecodeError> {
 }
 
 /// Appends bytes as base64: one line, with padding.
-pub(crate) fn encode(bytes: &[u8], into: &mut Vec<u8>) {
+pub fn encode(bytes: &[u8], into: &mut Vec<u8>) {
     let start = into.len();
     into.resize(start + BASE64.encode_len(bytes.len()), 0);
     BASE64.encode_mut(bytes, &mut into[start..]);

@@ -35,7 +35,7 @@
 
 mod api;
 mod apps;
-mod base64;
+pub mod base64;
 mod config;
 mod counts_by_name;
 mod data;

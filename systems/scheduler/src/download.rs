@@ -78,8 +78,9 @@ impl Downloads {
     pub(crate) fn admit<R>(&mut self, request: &Request<'_, R>) -> Result<(), (u16, &'static str)> {
         let encoded =
             request.head.path().splitn(ROUTES[1].split('/').count(), '/').nth(ROUTES[0].split('/').count());
-        let path = relative_path(&decode_path(encoded.unwrap_or_default()));
-        let path = path.ok_or((400, "the path must be relative, and must not contain .."))?;
+        let path = decode_path(encoded.unwrap_or_default()).and_then(|path| relative_path(&path));
+        let path =
+            path.ok_or((400, "the path must be relative and percent-encoded, and must not contain .."))?;
         if self.transfers.len() >= DOWNLOADS_MAX || self.transfers.contains_key(&request.id.conn()) {
             return Err((503, "too many downloads are in progress: retry later"));
         }
@@ -231,6 +232,6 @@ impl Transfer {
 }
 
 /// Decodes percent escapes. Unlike a route's parameters, the result need not be UTF-8.
-fn decode_path(encoded: &str) -> PathBuf {
-    OsString::from_vec(percent_encoding::percent_decode_str(encoded).collect()).into()
+fn decode_path(encoded: &str) -> Option<PathBuf> {
+    Some(OsString::from_vec(wire::http::decode(encoded).ok()?.into_owned()).into())
 }

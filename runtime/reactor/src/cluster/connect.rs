@@ -1,6 +1,6 @@
 //! Dialling, redialling and accepting links.
 
-use super::{DialledLink, Role, Target, link_order};
+use super::{DialledLink, Role, Target};
 use crate::connections::Owner;
 use crate::context::{CoreContext, PendingEvent};
 use crate::timers::RuntimeTimer;
@@ -89,8 +89,8 @@ impl<M: Message> CoreContext<M> {
         };
         let link = &mut self.links.dialled[index];
         link.conn = Some(id);
-        let number = link.is_numbered.then(|| self.links.order.next(self.now.wall));
-        let handshake = self.new_handshake(number);
+        let number = self.links.order.next(self.now.wall);
+        let handshake = self.new_handshake(Some(number));
         self.links.roles.insert(id, Role::Dialled(index, handshake));
     }
 
@@ -148,7 +148,6 @@ impl<M: Message> CoreContext<M> {
         link.failures += 1;
         link.redial_at = Some(self.now.at + wait);
         let was_up = std::mem::take(&mut link.is_up);
-        link.is_numbered = link_order::is_next_numbered(link.is_numbered, was_up, reason);
         if was_up {
             self.report_link(index, LinkEvent::Down(reason));
         }

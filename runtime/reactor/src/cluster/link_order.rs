@@ -7,7 +7,7 @@
 //! receiver therefore accepts a lower number again once the link with the highest number has been silent for
 //! `REMEMBER_FOR`.
 
-use machine::{DisconnectReason, Instant, Peer, WallTime};
+use machine::{Instant, Peer, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -43,31 +43,10 @@ impl LinkOrder {
     }
 }
 
-/// Whether the next handshake should include a link number. A node that closes the connection during a numbered
-/// handshake may be running the first release of Ringwise, which refuses link numbers. The next attempt then omits the number, and
-/// further failed attempts alternate between numbered and unnumbered handshakes.
-pub(super) fn is_next_numbered(was_numbered: bool, was_up: bool, ended: DisconnectReason) -> bool {
-    was_up || !was_numbered || !matches!(ended, DisconnectReason::Reset | DisconnectReason::Closed)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use machine::{CoreId, NodeId};
-
-    #[test]
-    fn link_number_is_omitted_only_after_the_peer_closes_a_numbered_handshake() {
-        let check = |was_numbered, was_up, why, expected| {
-            let is_next = is_next_numbered(was_numbered, was_up, why);
-            assert_eq!(is_next, expected, "{was_numbered} {was_up} {why:?}");
-        };
-        check(true, true, DisconnectReason::Reset, true);
-        check(true, true, DisconnectReason::Closed, true);
-        check(true, false, DisconnectReason::Closed, false);
-        check(true, false, DisconnectReason::Refused, true);
-        check(false, false, DisconnectReason::Closed, true);
-        check(false, true, DisconnectReason::Reset, true);
-    }
 
     #[test]
     fn older_link_is_ignored_until_the_newer_one_goes_silent() {

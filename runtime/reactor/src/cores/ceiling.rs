@@ -1,6 +1,7 @@
 //! Lowers the default number of cores, so that a program with small limits still starts on a large machine.
 //!
-//! A program must ask for this before it first counts its cores. The library does not, because a user's service may be unable to recover
+//! The ceiling belongs to the process and not to a run, because a program counts its cores for `doctor` and for its ports before it has a
+//! `RuntimeConfig`. It must set the ceiling before that. The library sets none, because a user's service may be unable to recover
 //! its data with another number of cores. Cores that the operator has named are never limited.
 
 use super::cgroup::ContainerLimits;

@@ -34,8 +34,7 @@ pub struct ListenAddresses {
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
     /// The Unix sockets at which the service listens by their paths.
     paths: Arc<Mutex<BTreeMap<Box<str>, (Weak<Socket>, Arc<SharedBy>)>>>,
-    /// The TLS certificates and settings. They are not in `RuntimeConfig`, because a new field there would break
-    /// existing programs that list all the fields of that struct.
+    /// The TLS certificates and settings. They are here because programs need them to decide which ports to reserve.
     tls: Arc<OnceLock<Arc<dyn Provider>>>,
     encrypts_dials: bool,
     /// Whether the new process of a hot upgrade serves the TCP sockets.

@@ -6,7 +6,7 @@
 
 use super::protocol::{self, Report};
 use super::{MESSAGE_MAX, packet_socket};
-use machine::{ChildEvent, ChildId, Command, CoreId, PipeKind, Signal};
+use machine::{ChildEvent, ChildId, Command, CoreId, PipeKind, Signal, StopCause};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -203,9 +203,11 @@ impl SupervisorClient {
     fn accept(&mut self, report: Report, descriptors: Vec<OwnedFd>) -> Option<ChildUpdate> {
         let Report { child, what, pipes } = report;
         self.adopting.remove(&child);
-        if !self.alive.contains_key(&child) {
-            return None;
-        }
+        let has_started = self.alive.get(&child)?.is_some();
+        let what = match what {
+            ChildEvent::Unstarted(usage) if has_started => ChildEvent::Stopped(StopCause::OutOfMemory(usage)),
+            other => other,
+        };
         match what {
             ChildEvent::Started { .. } if descriptors.len() < pipes.len() => {
                 self.signal(child, Signal::Kill);

@@ -20,9 +20,10 @@ const KILLED: u8 = 6;
 const ADOPT: u8 = 7;
 const ADD_CLIENT: u8 = 8;
 const LEASE: u8 = 9;
-// Only the clients of children with a memory limit or a lease receive these two, and they have no hot upgrades.
-const OUT_OF_MEMORY: u8 = 10;
-const LEASE_EXPIRED: u8 = 11;
+
+/// The text of the `UNSTARTED` message that reports [`StopCause::LeaseExpired`]. Any other such message for a child that has started reports
+/// [`StopCause::OutOfMemory`], which only the client can tell.
+const LEASE_EXPIRED: &str = "its lease expired";
 
 /// The order in which the descriptors of a child's pipes are attached to a packet.
 pub(super) const PIPE_KINDS: [PipeKind; 3] = [PipeKind::Input, PipeKind::Output, PipeKind::Error];
@@ -136,11 +137,10 @@ pub(super) fn write_report(report: &Report) -> Vec<u8> {
             bytes.push(pipes_to_bits(&report.pipes));
             bytes
         }
-        ChildEvent::Unstarted(sentence) => with_sentence(UNSTARTED, report.child, sentence),
-        ChildEvent::Stopped(StopCause::OutOfMemory(usage)) => {
-            with_sentence(OUT_OF_MEMORY, report.child, usage)
+        ChildEvent::Unstarted(sentence) | ChildEvent::Stopped(StopCause::OutOfMemory(sentence)) => {
+            with_sentence(UNSTARTED, report.child, sentence)
         }
-        ChildEvent::Stopped(StopCause::LeaseExpired) => begin(LEASE_EXPIRED, report.child),
+        ChildEvent::Stopped(StopCause::LeaseExpired) => with_sentence(UNSTARTED, report.child, LEASE_EXPIRED),
         ChildEvent::Exited(status) => with_number(EXITED, report.child, *status),
         ChildEvent::Killed(signal) => with_number(KILLED, report.child, *signal),
     }
@@ -157,9 +157,10 @@ pub(super) fn read_report(bytes: &[u8]) -> Option<Report> {
             pipes = pipes_from_bits(reader.read_u8()?);
             ChildEvent::Started { pid }
         }
-        UNSTARTED => ChildEvent::Unstarted(reader.read_str()?),
-        OUT_OF_MEMORY => ChildEvent::Stopped(StopCause::OutOfMemory(reader.read_str()?)),
-        LEASE_EXPIRED => ChildEvent::Stopped(StopCause::LeaseExpired),
+        UNSTARTED => match reader.read_str()? {
+            sentence if *sentence == *LEASE_EXPIRED => ChildEvent::Stopped(StopCause::LeaseExpired),
+            sentence => ChildEvent::Unstarted(sentence),
+        },
         EXITED => ChildEvent::Exited(reader.read_i32()?),
         KILLED => ChildEvent::Killed(reader.read_i32()?),
         _ => return None,
@@ -328,7 +329,6 @@ mod tests {
                 pipes: vec![PipeKind::Input, PipeKind::Error],
             },
             plain(ChildEvent::Unstarted("no such file".into())),
-            plain(ChildEvent::Stopped(StopCause::OutOfMemory("used 9 MiB".into()))),
             plain(ChildEvent::Stopped(StopCause::LeaseExpired)),
             plain(ChildEvent::Exited(255)),
             plain(ChildEvent::Killed(9)),

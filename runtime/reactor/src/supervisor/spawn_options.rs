@@ -24,6 +24,7 @@ pub(super) fn pack(command: &Command) -> Command {
     packed.env.retain(|(name, _)| !name.starts_with('='));
     let mut add = |name: &str, value: &str| packed.env.push((name.into(), value.into()));
     for (name, text) in &command.sandbox.files {
+        assert!(!name.starts_with('='), "the name of a file could pass for an option");
         add(&format!("={name}"), text);
     }
     if let Some(directory) = &command.sandbox.working_directory {

@@ -18,13 +18,12 @@ pub(super) fn of_name(name: &[u8]) -> &'static str {
         "text/csv" => "text/csv; charset=utf-8",
         "text/calendar" => "text/calendar; charset=utf-8",
         "text/vtt" => "text/vtt; charset=utf-8",
-        // RFC 7303 recommends this name of the same type.
-        "text/xml" => "application/xml",
         other => other,
     }
 }
 
-/// Looks an extension up in `mime_guess`, except where that table has no type, an obsolete one, or the type of another format.
+/// Looks an extension up in `mime_guess`, except where that table has no type, an obsolete one, the type of another format, or one that
+/// [may run scripts](may_run_scripts).
 fn of_extension(extension: &[u8]) -> Option<&'static str> {
     Some(match &lowercase(extension)[..] {
         b"mjs" | b"cjs" => "text/javascript",
@@ -41,8 +40,23 @@ fn of_extension(extension: &[u8]) -> Option<&'static str> {
         b"mid" | b"midi" => "audio/midi",
         b"m4v" => "video/mp4",
         b"ts" => "video/mp2t",
-        other => return mime_guess::from_ext(str::from_utf8(other).ok()?).first_raw(),
+        b"html" | b"htm" => "text/html",
+        b"xml" | b"xsl" => "application/xml",
+        b"xhtml" => "application/xhtml+xml",
+        b"atom" => "application/atom+xml",
+        b"rss" => "application/rss+xml",
+        b"mpd" => "application/dash+xml",
+        b"svg" => "image/svg+xml",
+        other => mime_guess::from_ext(str::from_utf8(other).ok()?)
+            .first_raw()
+            .filter(|media| !may_run_scripts(media))?,
     })
+}
+
+/// Browsers run the scripts in HTML and in any kind of XML. Only the usual extensions get those types, because a site that filters its
+/// uploads does not know that `.hxt` or `.config` would be as dangerous.
+fn may_run_scripts(media: &str) -> bool {
+    media == "text/html" || media.ends_with("/xml") || media.ends_with("+xml")
 }
 
 /// Returns whether a `Content-Type` is worth compressing. An event stream is not, because it would hold a compressor for hours.
@@ -86,6 +100,9 @@ mod tests {
             (b"/\xff.svg", "image/svg+xml"),
             (b"/table.xls", "application/vnd.ms-excel"),
             (b"/package.rpm", "application/x-redhat-package-manager"),
+            (b"/page.shtml", "application/octet-stream"),
+            (b"/web.config", "application/octet-stream"),
+            (b"/page.xht", "application/octet-stream"),
             (b"html", "application/octet-stream"),
             (b"/site.html/readme", "application/octet-stream"),
             (b"/name.", "application/octet-stream"),

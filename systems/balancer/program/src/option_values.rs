@@ -203,15 +203,11 @@ pub(super) fn shell_free_words(text: &str) -> Result<Vec<Box<str>>, String> {
 
 /// Splits a command line at whitespace outside quotes. No shell interprets the command, so `\` and `#` are ordinary characters.
 pub(super) fn words(text: &str) -> Result<Vec<Box<str>>, String> {
-    // Two Unicode noncharacters stand in for them, because `shlex` would read an escape and a comment.
-    const BACKSLASH: &str = "\u{fdd0}";
-    const HASH: &str = "\u{fdd1}";
-    let words = shlex::split(&text.trim().replace('\\', BACKSLASH).replace('#', HASH))
-        .ok_or_else(|| format!("{text:?} has an unterminated quote"))?;
-    if words.is_empty() {
-        return Err("the command of a replica is empty".into());
+    match wire::split_words(text) {
+        None => Err(format!("{text:?} has an unterminated quote")),
+        Some(words) if words.is_empty() => Err("the command of a replica is empty".into()),
+        Some(words) => Ok(words.into_iter().map(Into::into).collect()),
     }
-    Ok(words.iter().map(|word| word.replace(BACKSLASH, "\\").replace(HASH, "#").into()).collect())
 }
 
 /// Reads either a network such as `10.0.0.0/8`, or a single host in a form that [`values::host`] accepts.

@@ -25,7 +25,7 @@ pub struct Timeouts {
     pub worker_stop: Duration,
     /// How long in-flight requests are given to finish when their replica is removed or restarted, or the balancer shuts down.
     pub drain: Duration,
-    /// Replaces `drain` when a replica is restarted for being unhealthy. If it hangs, its requests are retried only after this time.
+    /// Replaces `drain` when a replica is restarted for being unhealthy. Requests to a hung replica are retried only after this time.
     pub unhealthy_drain: Duration,
     /// How long WebSockets may stay open when their replica stops. The default is `drain`. After a deploy, ordinary requests to the
     /// old version may run for the longer of the two.

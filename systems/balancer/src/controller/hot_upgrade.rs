@@ -1,8 +1,8 @@
 //! Passes all applications to a new process in a hot upgrade.
 //!
 //! A *pool* holds the replicas of one version of an application, and its `ReplicaRegistry` tracks their state. A balancer without
-//! applications has only the default pool, and exports just that registry. Pools that are draining
-//! stay with the old process. If the new version of a deploy is still starting, that deploy fails.
+//! applications has only the default pool, and exports just that registry. Pools that are draining stay with the old process. If the new
+//! version of a deploy is still starting, that deploy fails.
 
 use super::{App, Controller, Phase, Pool};
 use crate::config::{History, Role};

@@ -162,7 +162,7 @@ impl Proxy {
     }
 
     /// Sends or runs a file whose guards the request has passed.
-    pub(super) fn answer(
+    pub(super) fn answer_with(
         &mut self,
         conn: ConnId,
         request: &FileRequest,

@@ -225,7 +225,7 @@ impl Proxy {
             self.send_fixed(conn, &config, location.as_deref(), cx);
         } else if let Some(request) = plan.file.take() {
             match plan.found.take() {
-                Some(file) => self.answer(conn, &request, file, cx),
+                Some(file) => self.answer_with(conn, &request, file, cx),
                 None => self.look_up_file(key, request, cx),
             }
         } else if handling.files.is_none() && plan.examines_answer {

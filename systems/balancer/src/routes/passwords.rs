@@ -106,9 +106,11 @@ impl<'a> Scheme<'a> {
 /// # Errors
 /// Returns a message that names the line.
 pub fn validate_password_file(file: &Path) -> Result<(), String> {
-    match entries(&read(file).map_err(|error| error.to_string())?)
-        .find(|(_, _, hash)| Scheme::of(hash).is_none())
-    {
+    let text = read(file).map_err(|error| error.to_string())?;
+    match entries(&text).find(|(_, user, hash)| is_undecodable(user) || Scheme::of(hash).is_none()) {
+        Some((line, user, hash)) if is_undecodable(user) || is_undecodable(hash) => {
+            Err(format!("{} (line {line}): the text is not UTF-8; save it as UTF-8", file.display()))
+        }
         Some((line, _, "")) => Err(format!("{} (line {line}): expected NAME:HASH", file.display())),
         Some((line, user, _)) => {
             Err(format!("{} (line {line}): the password of {user} {UNSUPPORTED}", file.display()))
@@ -125,7 +127,9 @@ pub(crate) fn verify(
     known_hash: Option<&str>,
 ) -> io::Result<Option<Box<str>>> {
     let text = read(file)?;
-    let Some((_, user, hash)) = entries(&text).find(|(_, user, _)| **user == *login.user) else {
+    // A line that was added in another encoding after the file was validated locks out only its own user.
+    let is_wanted = |user: &str| *user == *login.user && !is_undecodable(user);
+    let Some((_, user, hash)) = entries(&text).find(|(_, user, _)| is_wanted(user)) else {
         // An unknown name takes as long as a wrong password, so that the delay does not reveal which names exist.
         std::hint::black_box(entries(&text).next().map(|(_, _, hash)| is_hash_of(hash, &login.password)));
         return Ok(None);
@@ -143,17 +147,11 @@ fn read(file: &Path) -> io::Result<String> {
         Err(error) if is_shortage(&error) => return Err(error),
         Err(error) => return Err(io::Error::other(format!("cannot read {}: {error}", file.display()))),
     };
-    let text = encoding_rs::UTF_8.decode(&bytes).0.replace("\r\n", "\n");
-    let is_undecodable = |field: &str| field.contains([char::REPLACEMENT_CHARACTER, '\0']);
-    if let Some((line, ..)) =
-        entries(&text).find(|(_, user, hash)| is_undecodable(user) || is_undecodable(hash))
-    {
-        return Err(io::Error::other(format!(
-            "{} (line {line}): the text is not UTF-8; save it as UTF-8",
-            file.display()
-        )));
-    }
-    Ok(text)
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.replace("\r\n", "\n"))
+}
+
+fn is_undecodable(field: &str) -> bool {
+    field.contains([char::REPLACEMENT_CHARACTER, '\0'])
 }
 
 /// Returns the line number, the name and the hash of each entry.

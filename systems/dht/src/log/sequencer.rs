@@ -19,7 +19,7 @@ use dht_data::protocol::errors::StorageError;
 use machine::{CoreId, Instant, LogPosition, RuntimeRequests, StorageEvent};
 use std::collections::VecDeque;
 
-/// How long effects may wait to be appended under [`Durability::Batch`]. They become durable a little later, once the disk has written
+/// How long effects may wait to be appended if they are synced after their replies. They become durable once the disk has written
 /// them.
 const BATCH_TIME: Duration = Duration::from_millis(5);
 /// Once this many bytes of effects have accumulated, they are appended without waiting for `BATCH_TIME`.
@@ -41,7 +41,7 @@ pub(crate) enum LogInput {
         number: u64,
         effects: EffectBuffers,
         changes: u64,
-        /// Whether the sender must be notified when this batch is durable, even under `Durability::Batch`.
+        /// Whether the sender must be notified when this batch is durable, even under `Durability::Batch` and `Write`.
         is_awaited: bool,
         /// The Raft term in which the sender has executed the commands, or 0 if it was not serving as a leader.
         term: u64,
@@ -247,7 +247,7 @@ impl Sequencer {
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
         match event {
             StorageEvent::LogDurable(position) => self.on_durable(position, cx),
-            // Under `Durability::Batch`, effects that still arrive may belong to writes that have already been acknowledged to clients.
+            // Under `Durability::Batch` and `Write`, effects that still arrive may belong to writes that are already acknowledged.
             // These effects must be kept until the disk has room, because dropping them would leave a gap in the log.
             StorageEvent::DiskFull => self.set_state(LogState::Refusing(StorageError::DiskFull), cx),
             StorageEvent::DiskFailed => self.set_state(LogState::Refusing(StorageError::DiskFailed), cx),

@@ -215,8 +215,8 @@ impl Status {
         self.option(Self::CLUSTER_CLIENT_PORT)?.parse().ok()
     }
 
-    /// Whether the sender runs release 0.1.4 or earlier, which cannot apply all that this release logs. The status of release 0.1.5
-    /// cannot be told from that of 0.1.6.
+    /// Whether the sender runs release 0.1.4 or earlier, which cannot apply every record that this release logs. Releases 0.1.5 and
+    /// 0.1.6 send the same status.
     pub(super) fn is_from_unsupported_release(&self) -> bool {
         Self::FEATURES.iter().any(|feature| self.option(feature).is_none())
     }

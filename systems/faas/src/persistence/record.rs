@@ -1,7 +1,6 @@
 //! The log records, one for each change. Later versions of the service must be able to read them, so their encoding must not change.
 //!
-//! Optional details of a task or its result go in a separate record that precedes the main one. Earlier versions skip
-//! record kinds that they do not know, so they can still read the main record.
+//! Optional details of a task or its result go in a separate record that precedes the main one.
 
 use crate::data::{DataId, hashes};
 use crate::encoding::{BodyReader, InvalidBody};

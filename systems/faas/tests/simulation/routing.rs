@@ -48,7 +48,7 @@ fn tasks_without_a_suitable_worker_explain_why_and_block_no_others() {
 }
 
 #[test]
-fn backlog_on_the_core_of_a_worker_with_reserve_does_not_starve_its_queue() {
+fn backlog_on_the_core_of_a_labelled_worker_does_not_starve_its_queue() {
     for_seeds(SEEDS, |seed| {
         let mut played = Played::new(seed, 2, Limits::default());
         let plain = played.register(None);

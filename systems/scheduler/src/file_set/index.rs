@@ -32,7 +32,7 @@ pub struct FileEntry {
     pub kind: EntryKind,
 }
 
-/// The type of an [`FileEntry`].
+/// The type of a [`FileEntry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryKind {
     /// A regular file.

@@ -198,10 +198,10 @@ fn first_line(program: &str) -> Option<Vec<String>> {
     (!words.is_empty()).then_some(words)
 }
 
-/// Splits the interpreter into words, with the quotes and backslashes of a shell.
+/// Splits the interpreter at spaces outside of quotes.
 fn split_words(text: &str) -> Result<Vec<String>, String> {
-    let words = shlex::split(text)
-        .ok_or_else(|| format!("the interpreter {text:?} has an unclosed quote or ends with a backslash"))?;
+    let words =
+        wire::split_words(text).ok_or_else(|| format!("the interpreter {text:?} has an unclosed quote"))?;
     if words.is_empty() { Err("the interpreter is empty".into()) } else { Ok(words) }
 }
 
@@ -243,12 +243,12 @@ mod tests {
     }
 
     #[test]
-    fn interpreter_is_split_as_by_a_shell() {
+    fn interpreter_keeps_backslashes_and_hashes() {
         let json =
-            serde_json::json!({"program": "", "interpreter": r#"/my\ tools/awk -F '\t' -v "a=$b c" '' -f"#});
+            serde_json::json!({"program": "", "interpreter": r#"'/my tools/awk' -F \t # -v "a=$b c" '' -f"#});
         assert_eq!(
             spec(&json.to_string()).interpreter,
-            ["/my tools/awk", "-F", r"\t", "-v", "a=$b c", "", "-f"]
+            ["/my tools/awk", "-F", r"\t", "#", "-v", "a=$b c", "", "-f"]
         );
     }
 

@@ -1,7 +1,6 @@
 //! Users with passwords and full access, as `--auth-file` defines them.
 //!
-//! The users become ACL users, against which logins are checked. Passwords never appear
-//! in logs or in `Debug` output.
+//! The users become ACL users, against which logins are checked. Passwords never appear in logs or in `Debug` output.
 
 use crate::acl::table::UserTable;
 use crate::acl::user::{self, DEFAULT, PasswordHash, WORD_MAX};

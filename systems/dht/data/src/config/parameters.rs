@@ -114,7 +114,7 @@ impl ConfigChange {
             Self::MessageDurationS(value) => settings.message_window.duration_s = value,
             Self::MessagesMax(value) => settings.message_window.size_max = value,
             Self::CompressesDumps(value) => settings.compresses_dumps = value,
-            // The durability is not a setting, because a reload must not weaken it.
+            // The durability is not a setting, because a reload must not weaken it. `NodeSettings::apply` raises it.
             Self::WriteBeforeReply => {}
             Self::Harmless { index, value } => settings.harmless.set(index.into(), value),
         }

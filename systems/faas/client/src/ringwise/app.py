@@ -21,7 +21,7 @@ from . import argument_text, task_ids
 from .addresses import Service
 from .app_connections import Connections
 from .app_eager import EagerWorker, is_on
-from .app_periodic import PeriodicTask, check_worker, checked_schedule
+from .app_periodic import PeriodicTask, checked_schedule
 from .app_result import TaskResult
 from .celery_options import DEFAULT_QUEUE, check_attribute, countdown_of
 from .client import URL
@@ -145,7 +145,6 @@ class App:
         `schedule` is a cron expression, or an interval in seconds that is counted from 1970. `name` identifies the
         schedule among the workers, and defaults to the task's name. A worker does not start if the schedule is invalid.
         """
-        check_worker()
         if isinstance(task, Task):
             options = {**task._overrides, **(options or {})}
             task = task.name
@@ -203,8 +202,6 @@ class App:
     def _register(self, registration: str) -> str:
         # With any idempotency key, the service reuses an identical function.
         status, answer = self._post("/app/register_function", registration, key="app")
-        if status == 404:
-            raise ServiceError(f"the service at {self._connections.service.url} is too old for App: upgrade it")
         if status // 100 != 2 or b'"function_id"' not in answer:
             raise ServiceError(f"the service refuses the task: {sentence(status, answer)}")
         function_id = self._function_ids[registration] = str(json.loads(answer)["function_id"])

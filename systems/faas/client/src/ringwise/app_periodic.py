@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import sys
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -35,13 +34,6 @@ class PeriodicTask(NamedTuple):
             "registration": registration,
             "call": call,
         }
-
-
-def check_worker() -> None:
-    """Prevents the start of a worker that would ignore periodic tasks."""
-    loader = sys.modules.get("ringwise_slot.app_loader")
-    if loader and not hasattr(loader, "periodic_tasks"):
-        raise RuntimeError("the worker is too old for periodic tasks: upgrade it")
 
 
 def checked_schedule(schedule: object) -> str | float:

@@ -120,8 +120,8 @@ class TaskFuture(_Future[T]):
     cause: str | None = None
     """If the task failed because a future among its arguments did, the ID of the task in which the failure began."""
 
-    # The client chooses `_id` at submission, unless the service is too old for that. The program sees only
-    # `_accepted_id`, which is set once the service knows the task.
+    # The client chooses `_id` at submission. The program sees only `_accepted_id`,
+    # which is set once the service knows the task.
     _id: str | None = None
     _accepted_id: str | None = None
     _is_accepted = False

@@ -68,7 +68,7 @@ impl SlotPool {
         let why = match event {
             ChildEvent::Started { .. } => return,
             ChildEvent::Unstarted(why) => why.into_string(),
-            ChildEvent::Stopped(cause) => format!("was stopped: {cause}"),
+            ChildEvent::Stopped(cause) => format!("it was stopped: {cause}"),
             ChildEvent::Exited(status) => format!("it ended with status {status}"),
             ChildEvent::Killed(signal) => format!("it was ended by signal {signal}"),
         };
