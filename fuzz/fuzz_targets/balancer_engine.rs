@@ -2,7 +2,6 @@
 //! Nothing may panic, and every start and removal of a container must have exactly one result.
 #![no_main]
 
-
 use balancer::{ContainerEvent, Docker, Engine, ReplicaInstance, StopMode};
 use libfuzzer_sys::fuzz_target;
 use machine::{ConnId, Input, Instant, Signal};

@@ -2,7 +2,6 @@
 //! must have exactly one result.
 #![no_main]
 
-
 use balancer::{HealthCheck, Probes, ReplicaInstance};
 use libfuzzer_sys::fuzz_target;
 use machine::{Address, Input, Instant};

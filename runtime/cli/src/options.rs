@@ -19,7 +19,6 @@ pub use config_file::suggestion;
 pub use manual::{Help, Page, sizes};
 pub use redis_conf::is_redis_server;
 
-use crate::network::ports::Ports;
 use crate::process::logs;
 use crate::security::tls_options;
 use clap::parser::ValueSource;
@@ -100,12 +99,6 @@ impl Common {
     /// Replaces the addresses of `--listen`.
     pub fn set_addresses(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
         self.listen = addresses.into_iter().collect();
-    }
-
-    /// Returns an empty set of ports, which binds each port of `--listen` on all addresses.
-    #[must_use]
-    pub fn ports(&self) -> Ports {
-        Ports::new(self).with_list("--listen", &self.addresses())
     }
 
     /// Returns the value of `--drain-timeout`, or the default that programs share.

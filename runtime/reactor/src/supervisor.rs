@@ -133,7 +133,7 @@ impl ProcessSupervisor {
         let (ours, theirs): (Vec<_>, Vec<_>) = pairs.map_err(cannot)?.into_iter().unzip();
         let defaults = spawn::ChildDefaults::of_this_process(isolation).map_err(cannot)?;
         // The first reading sets the clock's origin. Read it before the fork, so that the supervisor has the same origin when it enforces
-        // the deadlines of `Context::lease_children`.
+        // the deadlines of `RuntimeRequests::lease_children`.
         let _ = crate::timers::clock::origin();
         // SAFETY: the child runs `process::run` and never returns to the caller. The caller guarantees that there is no
         // other thread, so the child cannot inherit a held lock.

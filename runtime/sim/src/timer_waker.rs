@@ -1,4 +1,4 @@
-//! The wakers from `Context::timer_waker`. A waker may be used on any thread, so it only queues a request, which the simulation reads
+//! The wakers from `RuntimeStatus::timer_waker`. A waker may be used on any thread, so it only queues a request, which the simulation reads
 //! before its next event. The simulation never waits for another thread.
 
 use machine::{ShardInfo, TimerId};

@@ -26,7 +26,7 @@
 //!
 //! The blob comes last so that a large blob can be received into its own buffer. An archive can be read only if it is
 //! aligned in memory, but in the receive buffer it can start at any offset. The receiver therefore copies the archive
-//! into a [`Batch`](crate::peer::Batch) with [`carry`](crate::peer::Batch::carry).
+//! into a `machine::message::Batch` with its method `carry`.
 
 use crate::Outcome;
 use crate::advice::cluster_key;

@@ -61,6 +61,12 @@ impl Ports {
         Self::with(common, ListenAddresses::default())
     }
 
+    /// Creates an empty set of ports, which binds each port of `--listen` on all of its addresses.
+    #[must_use]
+    pub fn on_all_addresses(common: &Common) -> Self {
+        Self::new(common).with_list("--listen", &common.addresses())
+    }
+
     /// Creates a set that starts with the listeners inherited from the previous process in a hot upgrade.
     #[must_use]
     pub fn with(common: &Common, addresses: ListenAddresses) -> Self {

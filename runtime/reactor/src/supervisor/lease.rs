@@ -1,4 +1,4 @@
-//! Stops a child whose core has not renewed its [lease](machine::Context::lease_children). This is the supervisor's
+//! Stops a child whose core has not renewed its [lease](machine::RuntimeRequests::lease_children). This is the supervisor's
 //! job, because the supervisor keeps running even while the server process is frozen or stuck.
 
 use machine::Instant;

@@ -3,7 +3,7 @@
 //! Each is sent as an entry of the environment, under a name that no variable can have. A file is `=NAME`, and an option is `==NAME`.
 
 use core::time::Duration;
-use machine::{ChildLease, Command, Limit, PrivateDirectory, RunAs};
+use machine::{ChildLease, Command, Limit, PrivateDirectory, RunAs, Sandbox};
 
 const DIRECTORY: &str = "==directory";
 const DISCARD: &str = "==discard";
@@ -20,7 +20,13 @@ const NEEDS_RESTART: &str = "a process of another user before the next full rest
 
 /// Returns the command with its options in the environment. Variables whose names could pass for an option are dropped.
 pub(super) fn pack(command: &Command) -> Command {
-    let mut packed = command.clone();
+    let mut packed = Command {
+        user: None,
+        stops_group: false,
+        lease: None,
+        sandbox: Sandbox::default(),
+        ..command.clone()
+    };
     packed.env.retain(|(name, _)| !name.starts_with('='));
     let mut add = |name: &str, value: &str| packed.env.push((name.into(), value.into()));
     for (name, text) in &command.sandbox.files {
@@ -83,7 +89,6 @@ pub(super) fn unpack(mut command: Command) -> Option<Command> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::Sandbox;
 
     fn entries(command: &Command) -> Vec<String> {
         command.env.iter().map(|(name, value)| format!("{name} {value}")).collect()

@@ -403,7 +403,8 @@ fn memory_is_watched() {
     command.limits.push(Limit::ResidentMemory(32 << 20));
     let (mut updates, child, _) = start(&mut client, &command);
     drop(updates.take(child, PipeKind::Input));
-    let ChildEvent::Unstarted(sentence) = updates.wait_end(&mut client, child) else {
+    let ChildEvent::Stopped(machine::StopCause::OutOfMemory(sentence)) = updates.wait_end(&mut client, child)
+    else {
         panic!("expected the reason for the kill")
     };
     assert!(sentence.ends_with("MiB, but its memory limit is 32 MiB"), "{sentence}");

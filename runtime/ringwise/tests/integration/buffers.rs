@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
 
 const ROUNDS: usize = 200;
 
@@ -90,7 +91,10 @@ async fn path_that_was_opened_before_shows_every_change() -> io::Result<()> {
     let path = temporary_path("known");
     let read = async || {
         let contents = fs::read(&path).await.map_err(|error| error.kind());
-        let through_file = async { fs::File::open(&path).await?.read_owned_at(Vec::new(), 1 << 20, 0).await };
+        let through_file = async {
+            let mut bytes = Vec::new();
+            fs::File::open(&path).await?.read_to_end(&mut bytes).await.map(|_| bytes)
+        };
         assert!(through_file.await.map_err(|error| error.kind()) == contents);
         contents
     };

@@ -1,7 +1,6 @@
 //! Describes the charts of a report and formats its numbers. The renderers of `scripts/benchmarks` draw the pictures.
 
 use crate::process::{output_for, require, root};
-use html_escape::encode_quoted_attribute as escaped;
 use serde::Serialize;
 use serde_json::json;
 use std::ops::Range;

@@ -34,7 +34,7 @@ mod volume;
 use acl::AclOptions;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use cli::doctor::{self, Start};
-use cli::network::ports::Guard;
+use cli::network::ports::{Guard, Ports};
 use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
 use cli::security::auth;
@@ -253,7 +253,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         redis_server::protect(&mut common);
     }
     let common = &common;
-    let (mut ports, guard) = (common.ports(), Guard::Token(!acl.is_open()));
+    let (mut ports, guard) = (Ports::on_all_addresses(common), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
         ports.check("--listen", common.main_address(), guard)?;
     }

@@ -410,7 +410,7 @@ fn sockets_folder(data: Option<&Path>) -> Result<TemporaryFolder, ExitError> {
 fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitError> {
     let common = &cli.common;
     logs::want(common.log_level, common.log_format);
-    let ports = common.ports();
+    let ports = Ports::on_all_addresses(common);
     ports.check("--listen", common.main_address(), Guard::Token(cli.auth_file.is_some()))?;
     let tokens = cli.logins.tokens(&auth::tokens(cli.auth_file.as_deref())?)?;
     let shared_store = cli.store.shared()?;

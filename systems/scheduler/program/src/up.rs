@@ -329,7 +329,7 @@ fn node_spec(
 pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let (mut bound, guard) = (common.ports(), args.work.guard());
+    let (mut bound, guard) = (Bound::on_all_addresses(common), args.work.guard());
     // Check that the `--listen` address is permitted before searching for free ports, because the search binds ports on that
     // address.
     bound.check("--listen", common.main_address(), guard)?;
@@ -397,7 +397,7 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
     let dials_tls = args.dial.is_given() || args.nodes.iter().any(|node| node.is_https);
     let mut tls = args.tls.config()?;
     tls.dial = dials_tls.then(|| args.dial.config()).transpose()?;
-    let mut bound = common.ports();
+    let mut bound = Bound::on_all_addresses(common);
     let port = bound.secure(&args.tls, tls, args.port.0)?.ok_or_else(no_port)?;
     let guard = Guard::Token(!tokens.is_empty());
     let at = bound.bind("--listen", "client", SocketAddr::new(common.main_address(), port), guard)?;

@@ -247,7 +247,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let full_tokens = auth::tokens(args.auth_file.as_deref())?;
-    let (mut ports, guard) = (common.ports(), Guard::Token(!full_tokens.is_empty()));
+    let (mut ports, guard) = (Ports::on_all_addresses(common), Guard::Token(!full_tokens.is_empty()));
     ports.check("--listen", common.main_address(), guard)?;
     let (port, tokens) = args.security.apply(&mut ports, args.port.0, &full_tokens)?;
     let settings = settings(args)?;
@@ -276,7 +276,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
         }
     }
     // With `--processes`, each unit binds its own port, so the ports are only tested here and then released.
-    let probe = common.ports();
+    let probe = Ports::on_all_addresses(common);
     let unit_ports = if args.processes { &probe } else { &ports };
     let (network, units) = bind_unit_ports(args, port, network, (unit_ports, guard))?;
     drop(probe);
