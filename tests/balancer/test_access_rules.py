@@ -125,6 +125,10 @@ def test_password_files_are_decoded_without_guessing():
         for encoding, line in [("latin-1", 2), ("utf-16-be", 1)]:
             (site.folder / "users").write_text(text, encoding)
             assert f"(line {line}): the text is not UTF-8; save it as UTF-8" in site.run("check", status=2)
+        (site.folder / "users").write_bytes(
+            f"jörg:{BCRYPT}\n".encode("latin-1") + f"bob:{BCRYPT}\n".encode("utf-8-sig")
+        )
+        assert site.get("/", login("bob", "secret")).status == 200
         (site.folder / "users").write_text(text, "utf-16")
         assert site.get("/", login("jörg", "secret")).status == 200
         (site.folder / "users").write_text(text.replace("jörg", "anna"), "latin-1")

@@ -51,7 +51,8 @@ pub(crate) fn decode_text(bytes: &[u8]) -> Result<String, String> {
 /// Returns the text, and whether it had undecodable bytes.
 fn decode(bytes: &[u8]) -> (String, bool) {
     let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
-    (text.replace("\r\n", "\n").replace('\r', "\n"), has_errors)
+    // A file that was made by concatenating other files can have a byte order mark at the start of each part.
+    (text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n"), has_errors)
 }
 
 /// Fails if `value`, which is on the line with this number, comes from bytes that could not be decoded.
@@ -76,6 +77,11 @@ pub(crate) fn is_binary(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn concatenated_files_lose_all_their_byte_order_marks() {
+        assert_eq!(decode_text("\u{feff}a\r\n\u{feff}b\r\n".as_bytes()).as_deref(), Ok("a\nb\n"));
+    }
 
     fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(to_bytes).collect()

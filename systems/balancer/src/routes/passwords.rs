@@ -147,7 +147,8 @@ fn read(file: &Path) -> io::Result<String> {
         Err(error) if is_shortage(&error) => return Err(error),
         Err(error) => return Err(io::Error::other(format!("cannot read {}: {error}", file.display()))),
     };
-    Ok(encoding_rs::UTF_8.decode(&bytes).0.replace("\r\n", "\n"))
+    // A file that was made by concatenating other files can have a byte order mark at the start of each part.
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.replace("\r\n", "\n").replace("\n\u{feff}", "\n"))
 }
 
 fn is_undecodable(field: &str) -> bool {
