@@ -26,7 +26,7 @@ CALLGRIND += ["--vgdb=no", "--fair-sched=yes", "--child-silent-after-fork=yes"]
 ON_EPOLL = [sys.executable, "-P", without_io_uring.__file__]
 # The work of timers depends on how long a run takes, so only the main thread and the cores' loading are counted.
 # The asterisks match the generic arguments of the methods.
-SERVICE = "<balancer::service::Balancer as machine::service::Service>"
+SERVICE = "<balancer::http2::layer::Http2<balancer::service::Balancer> as machine::service::Service>"
 LOADING = ["ringwise_balancer::main", f"{SERVICE}::start::<*>", f"{SERVICE}::on_reload::<*>"]
 WITHOUT_TIMERS = [f"--toggle-collect={function}" for function in LOADING]
 SMALL, LARGE = 6, 24

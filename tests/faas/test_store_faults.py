@@ -198,19 +198,11 @@ def test_another_service_lists_the_worker_and_cancels_its_task(site):
     assert until(lambda: manual.worker.cancelled) == [(uuid.UUID(task).bytes, 1)]
 
 
-def test_task_waits_for_a_newer_worker_but_not_for_another_python(site):
+def test_task_does_not_wait_for_another_python(site):
     service = ManualWorker(site, site.redis().at).service
-
-    def call_with(**settings):
-        reply = service.post("/register_function", json={"name": "f", "payload": pickled(abs), **settings})
-        return service.execute(reply.json()["function_id"], -1)
-
-    task = call_with(env={"A": "b"})
-    # The store examines one kind of task at a time, so the first failure alone would prove nothing.
-    for _ in range(2):
-        status, error = service.result(call_with(python="3.8"))
-        assert status == "FAILED" and "another Python" in str(error), error
-    assert "upgrade the workers" in service.get(f"/status/{task}").json()["missing"]
+    reply = service.post("/register_function", json={"name": "f", "payload": pickled(abs), "python": "3.8"})
+    status, error = service.result(service.execute(reply.json()["function_id"], -1))
+    assert status == "FAILED" and "another Python" in str(error), error
 
 
 def test_priorities_come_first_and_functions_take_turns(site):
@@ -255,7 +247,7 @@ def test_requests_that_would_stall_the_store_are_refused(site):
 
 def test_expired_tasks_leave_no_keys(site):
     server = site.redis(proto_max_bulk_len="8mb")
-    faas = site.serve_with_worker(f"redis://{server.at}")
+    faas = site.serve("--store", f"redis://{server.at}", "-m", "push")
     data = os.urandom(2_500_000)
     digest = hashlib.sha256(data).hexdigest()
     url = f"{faas.base}/data/{digest}"

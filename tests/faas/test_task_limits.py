@@ -93,12 +93,6 @@ def test_client_refuses_a_filter_without_exception_classes(faas, classes):
         client.function(abs, retry_on=classes).submit(1)
 
 
-def test_tasks_wait_for_a_newer_worker(stores, site):
-    service = site.serve_with_worker(stores.new())
-    for settings in ({"rate_limit": 5}, {"dont_retry_on": ["OSError"]}):
-        check_waits(service, submit(service, register(service, abs, "new", **settings), 1), "upgrade the workers")
-
-
 def test_services_share_a_rate_limit_that_outlasts_them_and_clock_steps(site, tmp_path):
     clock = Clock(tmp_path)
     with Server("--busy-reply-threshold", 0, under=clock.under) as store:

@@ -123,15 +123,13 @@ def test_restart_in_place_keeps_the_settings_of_the_node() -> None:
         assert not any(b"hidden-password" in file.read_bytes() for file in files)
 
 
-def test_first_setting_waits_for_a_member_of_unknown_version() -> None:
+def test_first_setting_reaches_a_member_that_was_down() -> None:
     with Cluster(DHT, *QUICK_ELECTIONS) as cluster:
         cluster.form()
         for node in cluster.members:
             cluster.kill(node)
         for node in (1, 2):
             cluster.start(node)
-        request = ["CONFIG", "SET", "maxclients", 500]
-        until(lambda: cluster.endpoint(3).encode() in cluster.ask(1, *request), "the refusal")
+        configure(cluster, 1, "maxclients", 500)
         cluster.start(3)
-        configure(cluster, 1, *request[2:])
         await_settings(cluster, {"maxclients": "500"})
