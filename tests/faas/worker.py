@@ -17,6 +17,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 OPENING = b"RWFW" + struct.pack("<HH", 1, 0)
 REGISTRATION, REQUEST_TASK, NEW_TASK, NO_TASK, RESULT_READY, ACK, HEARTBEAT, CANCEL = range(1, 9)
 PART, JOIN = 9, 12
+HAS_CODE = 1
 
 
 def frame(kind, body=b""):
@@ -112,9 +113,9 @@ class Worker:
         at = 0
         while at < len(body):
             task, (attempt,) = body[at : at + 16], struct.unpack_from("<I", body, at + 16)
-            function, (timeout_ms, has_code) = body[at + 20 : at + 36], struct.unpack_from("<IB", body, at + 36)
+            function, (timeout_ms, flags) = body[at + 20 : at + 36], struct.unpack_from("<IB", body, at + 36)
             at += 41
-            if has_code:
+            if flags & HAS_CODE:
                 (length,) = struct.unpack_from("<I", body, at)
                 self.code[function] = body[at + 4 : at + 4 + length]
                 at += 4 + length
