@@ -64,15 +64,6 @@ impl<'a> View<'a> {
             Self::Blob(blob) => blob,
         }
     }
-
-    /// Converts the view into a value that can be stored in a table.
-    #[must_use]
-    pub fn to_value(self) -> Value<'a> {
-        match self {
-            Self::Bytes(bytes) => Value::Bytes(bytes),
-            Self::Blob(blob) => Value::Blob(blob.clone()),
-        }
-    }
 }
 
 /// A value with a structure of its own, such as a large collection. The table owns it and accounts for its memory.

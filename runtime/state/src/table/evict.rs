@@ -21,7 +21,7 @@ pub enum Policy {
     NoEviction,
     /// Evicts the least recently used entry (`allkeys-lru`).
     AllKeysLru,
-    /// Evicts the least frequently used entry (`allkeys-lfu`). Requires [`Tracking::Frequency`](super::Tracking::Frequency).
+    /// Evicts the least frequently used entry (`allkeys-lfu`). Requires [`Tracking::Frequency`].
     AllKeysLfu,
     /// Evicts a random entry (`allkeys-random`).
     AllKeysRandom,

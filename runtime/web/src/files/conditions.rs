@@ -124,6 +124,7 @@ impl Conditions {
 
 impl FileResponse {
     /// Writes all headers except those for the framing, the connection and the date.
+    #[doc(hidden)]
     pub fn write_fields(&self, head: &mut HeadWriter<'_>) {
         self.for_each_field(|name, value| head.known(name, value));
     }
