@@ -55,11 +55,12 @@ fn client() -> App<Outcomes> {
 
 /// Sends requests on a new connection until one fails.
 async fn use_connection(core: &Core<Outcomes>) -> Result<()> {
-    let stream = timeout(TIMEOUT, TcpStream::connect("node0:80")).await??;
+    let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let stream = timeout(TIMEOUT, TcpStream::connect("node0:80")).await.map_err(timed_out)??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     spawn(connection);
     loop {
-        let outcome = timeout(TIMEOUT, echo(&mut sender)).await??;
+        let outcome = timeout(TIMEOUT, echo(&mut sender)).await.map_err(timed_out)??;
         core.state(|outcomes| outcomes.push(outcome));
         sleep(PAUSE).await;
     }
