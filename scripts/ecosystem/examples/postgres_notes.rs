@@ -6,9 +6,10 @@
 //! ```
 
 use ringwise::app::{App, Core, HttpError, Request, Response, Result};
-use ringwise::net::TcpStream;
+use ringwise::net::{TcpStream, UnixStream};
 use ringwise::{spawn, timeout};
 use std::{env, sync::Arc, time::Duration};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 use tokio_postgres::{Client, Config, NoTls};
 
@@ -23,6 +24,12 @@ struct Database {
 
 type State = Arc<Database>;
 
+async fn log_in(config: &Config, stream: impl AsyncRead + AsyncWrite + Unpin + 'static) -> Result<Client> {
+    let (client, connection) = config.connect_raw(stream, NoTls).await?;
+    spawn(connection);
+    Ok(client)
+}
+
 /// Returns the core's client. If it has no open connection, one handler connects while the others wait.
 async fn client(core: &Core<State>) -> Result<Arc<Client>> {
     let database = core.state(|database| database.clone());
@@ -31,9 +38,10 @@ async fn client(core: &Core<State>) -> Result<Arc<Client>> {
         if let Some(client) = current.as_ref().filter(|client| !client.is_closed()) {
             return Ok(client.clone());
         }
-        let stream = TcpStream::connect(&database.address).await?;
-        let (client, connection) = database.config.connect_raw(stream, NoTls).await?;
-        spawn(connection);
+        let client = match database.address.strip_prefix("unix:") {
+            Some(path) => log_in(&database.config, UnixStream::connect(path).await?).await?,
+            None => log_in(&database.config, TcpStream::connect(&database.address).await?).await?,
+        };
         Ok(current.insert(Arc::new(client)).clone())
     };
     timeout(CONNECT_TIMEOUT, connected).await?
