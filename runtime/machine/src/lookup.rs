@@ -5,7 +5,7 @@ use core::fmt;
 /// The reason why a host name could not be resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LookupError {
-    /// What the failure means for the name.
+    /// The kind of failure.
     pub kind: LookupFailure,
     /// The resolver's description of the failure.
     pub message: Box<str>,

@@ -15,7 +15,7 @@ pub struct Config {
     pub role: Role,
     /// Where clients connect.
     pub http: Address,
-    /// Who may connect.
+    /// The access rules.
     pub access: Access,
     /// The status codes and formats of responses.
     pub compatibility: ApiCompatibility,
@@ -51,7 +51,7 @@ impl Config {
     }
 }
 
-/// Who may connect to the service. The default admits only the service's own user, without a token.
+/// The access rules of the service. The default admits only the service's own user, without a token.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     /// Clients and workers must present one of these tokens. If there are none, no token is required.

@@ -24,7 +24,7 @@ pub const SENDMAIL: &str = "/usr/sbin/sendmail";
 pub struct Config {
     /// The other nodes, and how to reach them.
     pub cluster: ClusterConfig,
-    /// What the node stores, and for how long.
+    /// The storage and retention settings of the node.
     pub storage: StorageConfig,
     /// The page and the JSON API.
     pub api: ApiConfig,
