@@ -21,6 +21,7 @@ pub(crate) mod engine;
 mod exec;
 mod executor;
 mod exports;
+pub(crate) mod feed;
 pub(crate) mod following;
 mod job_reviews;
 mod locks;

@@ -369,7 +369,7 @@ impl Dht {
             Timer::Polls => self.polls.on_timer(engine, cx),
             Timer::Waits => clients.on_wait_timer(cx),
             // The work of these timers is done at the end of the turn.
-            Timer::Migration | Timer::SlotDrain | Timer::LoadWindow => {}
+            Timer::Migration | Timer::SlotDrain | Timer::LoadWindow | Timer::Feed => {}
             Timer::Replica => engine.role.replica_mut().into_iter().for_each(|replica| replica.on_timer(cx)),
             Timer::Broadcast => self.broadcaster.has_work = true,
             Timer::Access => self.gateway().retry_waiting(cx),

@@ -28,6 +28,8 @@ pub(crate) enum Timer {
     ExportStep,
     /// Ends the exports of clients that have left or do not read.
     ExportCheck,
+    /// Wakes core 0, so that the feed advances at the end of the turn.
+    Feed,
     /// Ends the blocking commands whose timeouts have passed.
     Waits,
     /// Wakes the core, so that it dials or checks the link to a Redis primary at the end of the turn.
@@ -76,7 +78,7 @@ pub(crate) enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 33] = [
+    const ALL: [Self; 34] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -89,6 +91,7 @@ impl Timer {
         Self::Survey,
         Self::ExportStep,
         Self::ExportCheck,
+        Self::Feed,
         Self::Waits,
         Self::PrimaryLink,
         Self::PrimaryBatch,

@@ -6,13 +6,14 @@
 //! they precede any transaction that core 0 lets begin later.
 //!
 //! An entry that moves a value between cores cannot be divided. Core 0 delegates it to a transaction on all stores, so that no read finds
-//! the value under both keys or under neither.
+//! the value under both keys or under neither. An export of the [feed](super::feed) begins in the same way, and thus between two entries.
 //!
 //! A log entry also carries a time, which advances the clock of each core that receives the entry. The remaining cores are sent the latest
 //! time separately, just before the next directive that goes to all cores. Every core therefore has the latest time before it starts to
 //! lead or gets a new lease for reads.
 
 use crate::cluster::Cluster;
+use crate::execution::feed::{Event, Feed};
 use crate::execution::outbox::{DirectiveMessage, Outbox, Shipment};
 use crate::execution::transaction::{Order, Purpose, Transaction};
 use crate::log::SEQUENCER;
@@ -30,6 +31,8 @@ const BATCH_DIRECTIVES_MAX: usize = 1024;
 pub(super) struct Directives {
     /// The directives that wait until no transaction uses this core's stores, each with this core's part if its effects were divided.
     pub(super) waiting: VecDeque<(Directive, Option<Part>)>,
+    /// How many of the first `waiting` directives have been reported to the feed.
+    reported: usize,
     /// On core 0, the directives that were taken from the replica, and are sent next.
     unsent: VecDeque<Directive>,
     /// On core 0, whether another core has yet to report that it is done with its directives.
@@ -51,11 +54,27 @@ pub(super) struct Directives {
 impl Directives {
     /// Returns the next directive, if it can be carried out. `is_unlocked` is true if no transaction holds or awaits a lock.
     pub(super) fn pop(&mut self, is_unlocked: bool) -> Option<(Directive, Option<Part>)> {
-        self.waiting.pop_front_if(|(directive, _)| {
+        let next = self.waiting.pop_front_if(|(directive, _)| {
             // Directives normally wait until no transaction holds or awaits a lock, which may never happen on a busy leader. `Lead` and
             // `Pause` do not use the stores, so they need not wait.
             matches!(directive, Directive::Lead { .. } | Directive::Pause { .. }) || is_unlocked
-        })
+        });
+        next.inspect(|_| self.reported -= 1)
+    }
+
+    /// Passes the entries that have arrived to the feed. This cannot wait until they are applied, because another core may begin to lead
+    /// before then. It must be called before [`pop`](Self::pop).
+    pub(super) fn report_to(&mut self, feed: &mut Feed) {
+        let start = core::mem::replace(&mut self.reported, self.waiting.len());
+        for (directive, _) in self.waiting.range(start..) {
+            match directive {
+                Directive::Apply { effects, .. } if feed.has_readers() && !effects.is_empty() => {
+                    feed.on_applied(Event::Record(effects.clone()))
+                }
+                Directive::Clear => feed.on_applied(Event::Lost),
+                _ => {}
+            }
+        }
     }
 
     /// On core 0, whether a transaction must be deferred before it begins strict order.
@@ -100,10 +119,10 @@ impl Directives {
     /// Returns the transaction that applies the first unsent entry.
     fn delegate_entry(&mut self, cluster: &Cluster) -> Box<Transaction> {
         let entry = Box::new(self.unsent.pop_front().expect("an entry blocks the batch"));
+        self.crossings += u64::from(matches!(*entry, Directive::Apply { .. }));
         let mut transaction = Transaction::for_stores(Purpose::Apply { entry, is_early: false }, cluster);
         transaction.order = Order::Strict;
         self.is_delegated = true;
-        self.crossings += 1;
         transaction
     }
 
@@ -143,6 +162,9 @@ impl Directives {
     ) {
         let holders = usize::from(cluster.arrangement().data_cores);
         while let Some(directive) = batch.pop_front() {
+            if let Directive::BeginExport(_) = directive {
+                return batch.push_front(directive);
+            }
             let mut parts = Vec::new();
             if let Directive::Apply { effects, .. } = &directive
                 && holders > 1

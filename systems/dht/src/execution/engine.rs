@@ -3,6 +3,7 @@
 mod background;
 mod common;
 mod events;
+mod exports;
 mod forwarded;
 mod last_stop;
 mod migration;
@@ -18,6 +19,7 @@ use crate::execution::claims::borrower::Borrower;
 use crate::execution::dataset::Dataset;
 use crate::execution::durability::CoreLog;
 use crate::execution::exports::Exports;
+use crate::execution::feed::Feed;
 use crate::execution::following::Following;
 use crate::execution::job_reviews::JobReviews;
 use crate::execution::long_script::LongScript;
@@ -87,6 +89,7 @@ pub(crate) struct Engine {
     snapshot: SnapshotCopy,
     checks: Checks,
     pub(crate) exports: Exports,
+    pub(crate) feed: Feed,
     pub(crate) surveys: Surveys,
 
     /// This reads the log on a node with one core. With more cores, a shared reader does so, and delivers `shared_outcome`.
@@ -132,6 +135,7 @@ impl Engine {
             snapshot: SnapshotCopy::default(),
             checks: Checks::default(),
             exports: Exports::default(),
+            feed: Feed::default(),
             surveys: Surveys::default(),
             recovery: Recovery::default(),
             shared_outcome: None,

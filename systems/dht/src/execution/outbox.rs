@@ -15,6 +15,7 @@ use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
 use crate::stats::Stats;
+use bytes::Bytes;
 use dht_data::acl::denial::Denial;
 use dht_data::acl::log::AclLogEntry;
 use dht_data::acl::user::PasswordHash;
@@ -86,6 +87,8 @@ pub(crate) enum Shipment {
     Acl(Box<AclEvent>),
     ReplicaOf(ReplicaOfEvent),
     Log(LogInput),
+    /// The [feed](super::feed) has gained its first reader, or lost its last one.
+    Followed(bool),
     Directive(DirectiveMessage),
     Topology(Arc<Topology>),
     /// Marks the position in the log at which the leader began a checksum of its data. The checksum includes the effects of all batches
@@ -110,7 +113,7 @@ pub(crate) enum DirectiveMessage {
     /// Core 0 may send directives again, and must begin with these.
     Done(VecDeque<Directive>),
     /// A transaction has applied its entry, so core 0 may send directives again.
-    Applied,
+    Applied(Bytes),
     /// A transaction could not apply its entry.
     Invalid,
 }
@@ -121,7 +124,7 @@ impl DirectiveMessage {
         match self {
             Self::Run(directive, _) => directive.bytes(),
             Self::Distribute(batch) | Self::Done(batch) => batch.iter().map(Directive::bytes).sum(),
-            Self::Applied | Self::Invalid => 0,
+            Self::Applied(_) | Self::Invalid => 0,
         }
     }
 }
@@ -317,6 +320,7 @@ impl Shipment {
                 | Self::ClientLoad(_)
                 | Self::QueuedBytes(_)
                 | Self::EndStrictOrder
+                | Self::Followed(_)
                 | Self::Common(..)
                 | Self::Discard(_)
                 | Self::Evict(_)

@@ -114,8 +114,8 @@ pub(super) enum Purpose {
     PrimaryBatch(Box<Batch>),
     /// Begins a checksum of the data, for comparison with other nodes. The checksum must be complete by this time.
     BeginCheck(WallTime),
-    /// On a follower, applies an entry that moves a value between cores. `is_early` is set if a core has yet to carry out an earlier
-    /// directive, in which case the entry returns to core 0.
+    /// Carries out a directive that needs all stores, such as an entry that moves a value between cores. `is_early` is set if a core has
+    /// yet to carry out an earlier directive, in which case the entry returns to core 0.
     Apply {
         entry: Box<Directive>,
         is_early: bool,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use core::time::Duration;
+use dht_data::keyspace::export::ExportId;
 use machine::{Instant, WallTime};
 use std::collections::VecDeque;
 
@@ -18,6 +19,8 @@ pub(crate) enum Directive {
     BeginSnapshot { number: u64, is_urgent: bool },
     /// On a follower, begin computing a checksum of the data, leaving out the keys that expire before `cutoff`.
     BeginCheck { cutoff: WallTime },
+    /// Begin an export that includes all earlier entries, and no later one.
+    BeginExport(ExportId),
     /// Until this time, the data are recent enough for clients that have sent READONLY. Only the first `cores` cores need to know.
     Fresh { until: Instant, cores: u16 },
     /// Begin to execute the commands of clients as the leader of `term`, and reply at once with `ToReplica::Settled`.
@@ -48,6 +51,10 @@ impl Directives {
     pub(super) fn push(&mut self, directive: Directive) {
         self.bytes += directive.bytes();
         self.queue.push_back(directive);
+    }
+
+    pub(crate) fn begin_export(&mut self, id: ExportId) {
+        self.push(Directive::BeginExport(id));
     }
 
     pub(super) fn next_round(&mut self) -> u64 {

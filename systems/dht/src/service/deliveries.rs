@@ -3,7 +3,7 @@
 
 use super::{Dht, blocking};
 use crate::clients::session::Session;
-use crate::execution::outbox::Shipment;
+use crate::execution::outbox::{ExportPart, Shipment};
 use crate::execution::replies::{self, Entry, Kind};
 use crate::message::DhtContext;
 use dht_data::keyspace::events::Event;
@@ -12,6 +12,9 @@ use machine::CoreId;
 
 impl Dht {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
+        if let Shipment::Export(id, ExportPart::Began { .. }) = shipment {
+            self.engine.feed.on_export_began(id);
+        }
         match shipment {
             Shipment::DumpRequest(request) => {
                 if let Some(scheduler) = &mut self.dump_scheduler {

@@ -47,6 +47,9 @@ impl Dht {
         self.start_background_work(cx);
         self.clean_up_after_clients(cx);
         self.send_output(cx);
+        if self.engine.feed.has_readers() {
+            self.forward_feed(cx);
+        }
         self.adopt_changes(cx);
         self.report_progress(cx);
         self.activity.end_turn();
@@ -105,6 +108,9 @@ impl Dht {
         pubsub::announce_topics(&mut self.clients, &mut self.engine);
         self.engine.end_turn(cx);
     }
+
+    /// Lets the readers of the feed take the events that the previous phase has committed.
+    fn forward_feed(&mut self, _cx: &mut impl DhtContext) {}
 
     /// Applies the users, the settings and the role to the clients. On a replicated node, the previous phase has applied log entries, which
     /// can change all three.

@@ -55,7 +55,9 @@ impl Counters {
 
 #[derive(Debug, Default)]
 pub struct Journal {
-    is_enabled: bool,
+    is_logged: bool,
+    /// Set while a copy of the data, such as a replica, follows the effects. They are then recorded even if they are not logged.
+    pub is_followed: bool,
     effects: Vec<u8>,
     /// The effects of the current batch that precede `effects`.
     filled: EffectBuffers,
@@ -113,10 +115,20 @@ impl Journal {
     pub fn new(durability: Durability) -> Self {
         let slots = if durability == Durability::Sync { Slot::COUNT } else { 0 };
         Self {
-            is_enabled: durability != Durability::Memory,
+            is_logged: durability != Durability::Memory,
             batch_of_slot: vec![0; slots].into(),
             ..Self::default()
         }
+    }
+
+    #[inline]
+    pub fn is_logged(&self) -> bool {
+        self.is_logged
+    }
+
+    #[inline(always)]
+    fn is_enabled(&self) -> bool {
+        self.is_logged | self.is_followed
     }
 
     /// Makes replies wait for the log from now on.
@@ -184,7 +196,7 @@ impl Journal {
             *batch = self.taken + 1;
             self.must_wait = true;
         }
-        if self.is_enabled {
+        if self.is_enabled() {
             // An undo can truncate only the last buffer.
             if self.effects.len() >= BUFFER_CAPACITY / 4 * 3 && self.undo.is_none() {
                 self.begin_buffer();
@@ -197,7 +209,7 @@ impl Journal {
     #[inline(always)]
     pub(super) fn record(&mut self, effect: &Effect<'_>) {
         self.changes += 1;
-        if self.is_enabled {
+        if self.is_enabled() {
             effect.write(&mut self.effects);
         }
     }
@@ -210,7 +222,7 @@ impl Journal {
 
     /// Adds a whole value for the key of the last `begin_key` call.
     pub(super) fn record_value(&mut self, entry: &Entry<'_>) {
-        if self.is_enabled {
+        if self.is_enabled() {
             effect::write_value(ValueRef::of(entry), entry.expiry, &mut self.effects);
         }
     }
@@ -277,7 +289,8 @@ impl Journal {
     /// Returns an empty journal for commands that another thread executes while it holds all stores.
     pub fn fork(&self) -> Self {
         Self {
-            is_enabled: self.is_enabled,
+            is_logged: self.is_logged,
+            is_followed: self.is_followed,
             are_removals_suspended: self.are_removals_suspended,
             is_only_paused: self.is_only_paused,
             keeps_expired: self.keeps_expired,

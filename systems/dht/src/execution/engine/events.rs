@@ -35,7 +35,8 @@ impl Engine {
                 _ => self.begin_strict_order(transaction),
             },
             Shipment::EndStrictOrder => self.scheduler.end_strict_order(),
-            Shipment::Log(input) => self.role.on_log_input(from, input, cx),
+            Shipment::Log(input) => self.on_log_input(from, input, cx),
+            Shipment::Followed(is_followed) => self.data.journal.is_followed = is_followed,
             Shipment::CheckPoint { cutoff, term } => self
                 .role
                 .replica_mut()
@@ -231,11 +232,14 @@ impl Engine {
         let Self { long_script, scripts, settings, names, cluster, data, .. } = self;
         long_script.start(scripts, settings.current(), names, cluster, data.now(), cx);
         self.snapshot.end_turn(&mut self.data.stores, &mut self.outbox, cx);
-        self.log.send_effects(&mut self.data.journal, &mut self.outbox);
+        self.send_last_effects();
         self.migration_work.continue_draining(&mut self.outbox, cx);
         while let Some(shipment) = self.outbox.take_own() {
             let replies = self.on_shipment(self.shard.core, shipment, cx);
             assert!(replies.is_none(), "replies to this core are delivered at the end of their event");
+        }
+        if self.feed.has_readers() {
+            self.feed.advance(&self.data.journal);
         }
         match &mut self.role {
             Role::Worker => {}
@@ -243,6 +247,9 @@ impl Engine {
             Role::ReplicatedWorker(_) | Role::Replica { .. } => self.end_replicated_turn(cx),
         }
         self.outbox.flush(cx);
+        if self.feed.has_readers() {
+            self.wake_for_feed(cx);
+        }
         // A report that is sent during a change could arrive after the numbers of the new arrangement.
         if !self.rearrangement.is_parking() {
             self.memory.publish(&self.data, self.cluster.arrangement(), cx);

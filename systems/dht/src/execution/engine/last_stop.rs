@@ -5,7 +5,6 @@ use super::Engine;
 use crate::execution::checks::begin_check;
 use crate::execution::dataset::Dataset;
 use crate::execution::executor::{Executor, Interrupted};
-use crate::execution::exports::Exports;
 use crate::execution::locks::Access;
 use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::outbox::{ReplicaOfEvent, Shipment};
@@ -54,13 +53,10 @@ impl Engine {
                 stores.iter_mut().for_each(|store| begin_check(store, cutoff));
                 self.ship_after_effects(Shipment::CheckPoint { cutoff, term: self.data.journal.term });
             }
-            Purpose::Apply { ref entry, is_early } => self.apply_to_all_stores(entry, is_early, stores),
-            Purpose::BeginExport(id) => {
-                let part = Exports::begin(id, transaction, stores, self.settings.limits());
-                // A dump marks its place in the log when this part arrives.
-                self.log.send_effects(&mut self.data.journal, &mut self.outbox);
-                self.outbox.ship(id.home, Shipment::Export(id, part));
+            Purpose::Apply { ref entry, is_early } => {
+                self.run_on_all_stores(entry, is_early, transaction, stores)
             }
+            Purpose::BeginExport(id) => self.begin_export(id, transaction, stores),
             Purpose::Rearrange(plan) => {
                 self.data.keep_stats_of(stores, &self.cluster);
                 let now = self.data.clock.reading();

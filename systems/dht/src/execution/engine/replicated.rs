@@ -9,10 +9,11 @@ use super::Engine;
 use crate::config::replication::Replication;
 use crate::execution::checks::begin_check;
 use crate::execution::directives::{UNDELEGATED_BYTES_MAX, relay};
+use crate::execution::feed::Event;
 use crate::execution::outbox::{DirectiveMessage, Shipment};
 use crate::execution::raft_state::Replicated;
 use crate::execution::role::Role;
-use crate::execution::transaction::SnapshotStart;
+use crate::execution::transaction::{SnapshotStart, Transaction};
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::DhtContext;
@@ -101,16 +102,28 @@ impl Engine {
     }
 
     /// Executes a transaction with `Purpose::Apply`.
-    pub(super) fn apply_to_all_stores(&mut self, entry: &Directive, is_early: bool, stores: &mut Stores) {
-        let Directive::Apply { effects, .. } = entry else { unreachable!("only effects need all stores") };
+    pub(super) fn run_on_all_stores(
+        &mut self,
+        directive: &Directive,
+        is_early: bool,
+        transaction: &Transaction,
+        stores: &mut Stores,
+    ) {
         stores.replay_time = self.data.now();
-        let message = if is_early {
-            DirectiveMessage::Done([entry.clone()].into())
-        } else if let Some(changes) = apply_on_follower(effects, stores) {
-            self.stats.work.commands += changes;
-            DirectiveMessage::Applied
-        } else {
-            DirectiveMessage::Invalid
+        let message = match directive {
+            _ if is_early => DirectiveMessage::Done([directive.clone()].into()),
+            Directive::Apply { effects, .. } => match apply_on_follower(effects, stores) {
+                Some(changes) => {
+                    self.stats.work.commands += changes;
+                    DirectiveMessage::Applied(effects.clone())
+                }
+                None => DirectiveMessage::Invalid,
+            },
+            Directive::BeginExport(id) => {
+                self.begin_export(*id, transaction, stores);
+                DirectiveMessage::Done(VecDeque::new())
+            }
+            _ => unreachable!("no other directive needs all stores"),
         };
         self.outbox.ship(SEQUENCER, Shipment::Directive(message));
     }
@@ -125,8 +138,9 @@ impl Engine {
                 self.outbox.ship(SEQUENCER, Shipment::Directive(DirectiveMessage::Done(batch)));
             }
             DirectiveMessage::Done(rest) => directives.on_done(rest),
-            DirectiveMessage::Applied => {
+            DirectiveMessage::Applied(effects) => {
                 directives.on_done(VecDeque::new());
+                self.feed.on_applied(Event::Record(effects));
                 self.data.journal.changes += 1;
             }
             DirectiveMessage::Invalid => cx.fail(UNKNOWN_EFFECTS),
@@ -135,6 +149,7 @@ impl Engine {
     }
 
     fn run_directives(&mut self, cx: &mut impl DhtContext) {
+        self.role.replicated_mut().into_iter().for_each(|state| state.directives.report_to(&mut self.feed));
         while !self.data.has_lent_stores()
             && let Some(state) = self.role.replicated_mut()
             && let Some((directive, part)) = state.directives.pop(self.scheduler.locks.is_idle())
@@ -169,6 +184,7 @@ impl Engine {
                     self.snapshot.begin_on(&mut self.data.stores, start, self.data.journal.changes);
                     cx.set_timer(Timer::SnapshotStep.id(), Duration::ZERO);
                 }
+                Directive::BeginExport(_) => unreachable!("a transaction begins an export"),
                 Directive::Fresh { .. } | Directive::Lead { .. } | Directive::Pause { .. } => {
                     if state.on_directive(&directive, cx) {
                         self.apply_role();
