@@ -128,11 +128,11 @@ EXPOSE 3001
 ENTRYPOINT ["/scheduler"]
 CMD ["start"]
 
-# The default target. Clients connect to one port of the container, so the per-core ports are disabled.
+# The default target.
 FROM scratch AS dht
 COPY --from=build-dht /out/system /out/program /
 COPY --from=build-dht /out/licences /usr/share/doc/ringwise-dht
-ENV RINGWISE_LISTEN=0.0.0.0 RINGWISE_DATA=/data RINGWISE_CLUSTER_ENABLED=no
+ENV RINGWISE_LISTEN=0.0.0.0 RINGWISE_DATA=/data
 VOLUME /data
 EXPOSE 6379 9121
 ENTRYPOINT ["/dht"]

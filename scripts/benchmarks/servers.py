@@ -21,7 +21,7 @@ IO_THREADS = " with I/O threads"
 ONE_CORE = " on one core"
 IO_THREADS_MAX = 8
 PAGE = "x" * 1000
-APPENDFSYNC = {"batch": "everysec", "write": "everysec", "sync": "always"}
+APPENDFSYNC = {"write": "everysec", "sync": "always"}
 NGINX = """daemon off; pid nginx.pid; error_log stderr; worker_processes {workers};
 events {{ worker_connections {connections}; }}
 http {{
@@ -33,19 +33,23 @@ http {{
 """
 
 
-def store(bed: Testbed, name: str, durability: str | None = None, has_tls: bool = False) -> Server:
+def store(
+    bed: Testbed, name: str, durability: str | None = None, has_tls: bool = False, is_cluster: bool = False
+) -> Server:
+    """Starts dht or a peer with the same durability. With `memory`, both keep only snapshots; with `None`, nothing."""
     port, tls_port = bed.port(), bed.port()
     if tool_of(name) == "dht":
-        options = ["serve", "--core-port", 0, "--frame-port", 0, "--metrics-port", 0]
+        options = ["serve", "--frame-port", 0, "--metrics-port", 0, "--durability", durability or "memory"]
+        options += ["--cluster-enabled", "yes", "--core-port", 0] if is_cluster else ["--cluster-enabled", "no"]
         if durability:
-            options += ["--data", "data", "--durability", durability]
+            options += ["--data", "data"]
         if has_tls:
             options += ["--tls-port", tls_port, *bed.certificate.server_options()]
     else:
         options = ["--bind", "127.0.0.1", "--save", "", "--maxclients", 12_000, "--tcp-backlog", 4096]
         if name.endswith(IO_THREADS):
             options += ["--io-threads", max(2, min(len(bed.cpus) - 1, IO_THREADS_MAX))]
-        if durability:
+        if durability in APPENDFSYNC:
             options += ["--appendonly", "yes", "--appendfsync", APPENDFSYNC[durability]]
             options += ["--auto-aof-rewrite-percentage", 0]
         if has_tls:

@@ -112,7 +112,7 @@ def profiled(program, protocol, *options):
 
 def dht_costs():
     with (
-        profiled("dht", "resp", "--frame-port=0", "--metrics-port=0", "--core-port=0") as (server, cost),
+        profiled("dht", "resp", "--frame-port=0", "--metrics-port=0", "--durability=memory") as (server, cost),
         redis.Redis(*server, socket_timeout=WAIT_SECONDS_MAX) as client,
     ):
 

@@ -26,7 +26,7 @@ BOTH = ["127.0.0.1", "::1"]
 HOSTS = [*BOTH, "127.0.0.2"]
 # Each command, and the fields of its READY line that name HTTP ports.
 SERVERS = {
-    "dht serve": ["metrics"],
+    "dht serve --cluster-enabled yes": ["metrics"],
     "balancer serve --replicas 0 --admin-port 0 --admin-listen ::1,127.0.0.1": ["admin"],
     "faas serve --mode pull": ["http"],
     "scheduler serve": ["node-1"],
@@ -173,7 +173,7 @@ def test_redis_bind_opens_the_addresses_that_exist(words, has_ipv6, bound, tmp_p
 
 
 def test_cluster_clients_get_the_address_that_they_connected_to():
-    with serving("dht", "serve", "--listen=127.0.0.1,::1", "--port=0") as fields:
+    with serving("dht", "serve", "--listen=127.0.0.1,::1", "--port=0", "--cluster-enabled=yes") as fields:
         for host in BOTH:
             with redis.Redis(host, address(fields["resp"])[1]) as client:
                 assert {slots[2][0] for slots in client.execute_command("CLUSTER", "SLOTS")} == {host.encode()}

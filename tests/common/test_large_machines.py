@@ -8,7 +8,7 @@ import pytest
 import redis
 import requests
 from balancer.server import Balancer
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 from faas.server import Faas, sum_of
 from scheduler.server import Scheduler
 from support.processes import Process
@@ -148,13 +148,13 @@ def test_a_small_container_lowers_the_default_cores(file, limit, data, cores, tm
     """The server sees a directory of the test in place of its control group."""
     (tmp_path / file).write_text(str(limit))
     container = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"', tmp_path]
-    with Server("--max-memory", data, under=[*container, *machine(64)]) as server:
+    with Server(*AS_CLUSTER, "--max-memory", data, under=[*container, *machine(64)]) as server:
         assert len(core_sleeps(server.process)) == len(server.cores) == cores
 
 
 @pytest.mark.parametrize(("under", "cores"), [(machine, 8), pytest.param(all_cores, 64, marks=extended)])
 def test_a_small_cache_can_use_all_its_memory(under, cores):
-    with Server("--max-memory", "2mb", under=under(64)) as server, redis.Redis(*server.resp) as client:
+    with Server(*AS_CLUSTER, "--max-memory", "2mb", under=under(64)) as server, redis.Redis(*server.resp) as client:
         assert len(server.cores) == cores
         client.config_set("maxmemory-policy", "allkeys-lru")
         for index in range(300):

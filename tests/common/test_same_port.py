@@ -9,7 +9,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 
 # The options choose free ports for the other listeners, or disable them.
 SERVERS = {
-    DHT: "serve --frame-port 0 --core-port 0 --metrics-port 0",
+    DHT: "serve --frame-port 0 --metrics-port 0 --durability memory",
     BALANCER: "serve --replicas 0 --admin-port 0",
     FAAS: "serve --mode pull --store memory --dispatch-port 0",
     WAVES: "up --page-port 0 --unit-ports 0",

@@ -1,13 +1,15 @@
 """The fixtures of the tests of dht."""
 
 import subprocess
+import tempfile
+from pathlib import Path
 
 import pytest
 from support.installs import conda_program
 from support.redis_server import installed
 from support.reference_servers import PACKAGES, Reference, version_of
 
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 
 @pytest.fixture
@@ -15,6 +17,21 @@ def server():
     """A dht with the default options."""
     with Server() as server:
         yield server
+
+
+@pytest.fixture
+def cluster_server():
+    """A dht that presents each of its cores as a node of a cluster."""
+    with Server(*AS_CLUSTER) as server:
+        yield server
+
+
+@pytest.fixture(autouse=True)
+def state_home(monkeypatch):
+    """Gives each test its own default data directories, and returns their parent. Some tests need `tmp_path` to stay empty."""
+    with tempfile.TemporaryDirectory(prefix="ringwise-state-", ignore_cleanup_errors=True) as path:
+        monkeypatch.setenv("XDG_STATE_HOME", path)
+        yield Path(path, "ringwise/dht")
 
 
 def reference_for(package):

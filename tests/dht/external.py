@@ -21,7 +21,8 @@ SECONDS_MAX = 5 * WAIT_SECONDS_MAX
 
 def run_client(command: list, server: Server, host: str = "127.0.0.1", cwd: Path | None = None, **variables: object):
     """Runs a command that connects to `server` at the address `host`. `variables` are added to its environment."""
-    resp, *cores = (f"{host}:{port}" for _, port in [server.resp, *server.cores])
+    addresses = [server.resp, *(server.cores if "cores" in server.keys else [])]
+    resp, *cores = (f"{host}:{port}" for _, port in addresses)
     variables |= {"RESP": resp, "CORES": ",".join(cores), "PYTHONPATH": TESTS, "PYTHONUNBUFFERED": 1}
     with Process(command, cwd=cwd, env=os.environ | {name: str(value) for name, value in variables.items()}) as process:
         status = process.wait(None if "FULL" in variables else SECONDS_MAX)

@@ -13,16 +13,20 @@ from support.processes import Process, ready, stop
 from support.programs import DHT
 from support.timeouts import WAIT_SECONDS_MAX
 
+# With these options, each core has a port for cluster clients. `Server.cores` lists those ports.
+AS_CLUSTER = ("--cluster-enabled", "yes")
+
 
 class Server:
     """One `dht serve` with additional options. `keys` has the fields of its READY line.
 
     `under` is a command that starts it, such as strace. With `port=None`, the options must choose the port.
+    With the default port, 0, the server stores nothing unless it has `--data`.
     """
 
     resp = property(lambda self: address(self.keys["resp"]))
     frame = property(lambda self: address(self.keys["frame"]))
-    cores = property(lambda self: addresses(self.keys["cores"]) if "cores" in self.keys else [])
+    cores = property(lambda self: addresses(self.keys["cores"]))
 
     def __init__(self, *options, under=(), port=0, cwd=None):
         self.options = options

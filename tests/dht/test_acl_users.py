@@ -17,7 +17,7 @@ from support.waiting import until
 from dht.cluster.replicas import Cluster, ask
 from dht.contents import ask_all
 from dht.framed import Client as FramedClient
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 LIBRARY = "#!lua name=library\nredis.register_function('read', function(_, a) return redis.call('get', a[1]) end)"
 
@@ -65,7 +65,7 @@ def test_only_saved_users_survive_the_restart_of_a_single_node(tmp_path):
 
 
 def test_the_other_ports_obey_the_rules():
-    with Server("--metrics-port", "0") as server, Client(server.resp) as admin:
+    with Server(*AS_CLUSTER) as server, Client(server.resp) as admin:
         cluster = redis.RedisCluster(*server.resp)
         cluster.execute_command("ACL SETUSER", "app", "on", ">apples", "(+get ~app:*)", target_nodes="primaries")
         assert len(admin("ACL GETUSER app")[-1]) == 1
@@ -82,7 +82,7 @@ def test_the_other_ports_obey_the_rules():
 
 
 def test_a_repeated_wrong_password_counts_once_on_all_ports():
-    with Server("--max-failed-logins", "3", "--spread", "always") as server:
+    with Server(*AS_CLUSTER, "--max-failed-logins", "3", "--spread", "always") as server:
         ask(server.resp, "ACL", "SETUSER", "ann", "on", ">apples")
         for core in server.cores * 3:
             assert ask(core, "AUTH", "ann", "old").startswith(b"WRONGPASS")
@@ -95,7 +95,7 @@ def test_a_repeated_wrong_password_counts_once_on_all_ports():
 
 
 def test_failed_logins_lock_out_only_one_user_on_all_ports():
-    with Server("--max-failed-logins", "3", "--metrics-port", "0") as server, Client(server.resp) as admin:
+    with Server(*AS_CLUSTER, "--max-failed-logins", "3") as server, Client(server.resp) as admin:
         admin("ACL SETUSER ann on >apples +ping")
         admin("ACL SETUSER bob on >berries")
         ann = Client(server.resp, "ann apples")
@@ -111,7 +111,7 @@ def test_failed_logins_lock_out_only_one_user_on_all_ports():
 
 
 def test_monitors_and_logs_show_no_passwords():
-    with Server("--slowlog-log-slower-than", "0") as server, Client(server.resp) as monitor:
+    with Server(*AS_CLUSTER, "--slowlog-log-slower-than", "0") as server, Client(server.resp) as monitor:
         monitor("MONITOR")
         for core in server.cores:
             client = Client(core, "default secret")

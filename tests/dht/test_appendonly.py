@@ -53,8 +53,8 @@ def test_a_kill_loses_no_acknowledged_write(tmp_path, monkeypatch, full, driver,
 
 
 def test_config_set_turns_batch_into_write_whose_records_are_synced_unasked(tmp_path):
-    with Server("--data", tmp_path, "--log-segment", "1mb") as server, connect(server) as client:
-        assert client.info("persistence")["durability"] == "batch"
+    options = ["--data", tmp_path, "--durability", "batch", "--log-segment", "1mb"]
+    with Server(*options) as server, connect(server) as client:
         client.set("key", 1)
         client.config_set("appendonly", "yes")
         client.set("key", 2)

@@ -3,12 +3,18 @@
 It is given the shared port alone, as a user would give it, and must find the cores' own ports by itself.
 """
 
+import pytest
 from redis.cluster import ClusterNode, RedisCluster
 from redis.crc import key_slot
 
 from support.timeouts import WAIT_SECONDS_MAX
 
 SLOTS = 16384
+
+
+@pytest.fixture
+def server(cluster_server):
+    return cluster_server
 
 
 def cluster(server, address=None, **options):

@@ -10,7 +10,7 @@ import redis
 from support.resp import Wire
 from support.waiting import until
 
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 MONITORING = ["INFO", "INFO all", "ROLE", "CLIENT LIST", "SLOWLOG GET", "LATENCY LATEST", "MEMORY STATS", "ACL LOG"]
 
@@ -18,7 +18,7 @@ MONITORING = ["INFO", "INFO all", "ROLE", "CLIENT LIST", "SLOWLOG GET", "LATENCY
 @pytest.fixture
 def server(monkeypatch):
     monkeypatch.setenv("RINGWISE_TEST_CPUS", "8")
-    with Server("--spread", "auto") as server, redis.Redis(*server.resp) as client:
+    with Server(*AS_CLUSTER, "--spread", "auto") as server, redis.Redis(*server.resp) as client:
         until(lambda: client.info("cpu")["arrangement"] == "gathered", "the server to gather")
         yield server
 
@@ -75,7 +75,7 @@ def core_of(wire):
 
 def test_the_core_of_the_log_serves_only_its_own_port(monkeypatch, tmp_path):
     monkeypatch.setenv("RINGWISE_TEST_CPUS", "9")
-    with Server("--spread", "always", "--data", tmp_path) as server, contextlib.ExitStack() as stack:
+    with Server(*AS_CLUSTER, "--spread", "always", "--data", tmp_path) as server, contextlib.ExitStack() as stack:
         # Core 0 accepts all these connections in one burst.
         server.process.send_signal(signal.SIGSTOP)
         wires = [stack.enter_context(Wire(server.resp)) for _ in range(120)]

@@ -6,7 +6,7 @@ from support.namespaces import host, ip, unshared
 from support.programs import PROGRAMS
 
 from dht.external import run_client
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 NODE = TESTS / "dht/node"
 CLUSTER_CLIENTS = ["ioredis.js", "node_redis.js", "redis_rs"]
@@ -23,8 +23,8 @@ def client(request):
 
 
 @pytest.mark.parametrize("client", [*CLUSTER_CLIENTS, "sessions.js"], indirect=True)
-def test_client_passes_its_checks(client, server):
-    client(server)
+def test_client_passes_its_checks(client, cluster_server):
+    client(cluster_server)
 
 
 @pytest.mark.root
@@ -33,5 +33,5 @@ def test_server_on_all_addresses_announces_the_address_that_the_client_used(clie
     # The fixture `own_network` would start too early, because installing a client needs the real network.
     with unshared():
         ip(f"addr add {host(1)} dev lo")
-        with Server("--listen", "0.0.0.0", "--insecure-open") as server:
+        with Server(*AS_CLUSTER, "--listen", "0.0.0.0", "--insecure-open") as server:
             client(server, host(1))

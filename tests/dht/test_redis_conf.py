@@ -18,7 +18,7 @@ from support.redis_server import installed
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 SOCKET_ONLY = "port 0\nunixsocket dht.sock\n"
 
@@ -213,7 +213,7 @@ def test_invalid_users_are_refused(home):
 
 
 def test_an_export_from_the_port_of_one_core_warns_that_it_is_partial(home):
-    with Dht(home, None, "--port", "0") as dht:
+    with Dht(home, None, *AS_CLUSTER, "--port", "0") as dht:
         for address, warns in [(dht.keys["resp"], False), (re.split("[,-]", dht.keys["cores"])[0], True)]:
             done = subprocess.run(
                 [DHT, "export", address], check=True, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
@@ -221,16 +221,17 @@ def test_an_export_from_the_port_of_one_core_warns_that_it_is_partial(home):
             assert ("only its share" in done.stderr) == warns, done.stderr
 
 
-@pytest.mark.parametrize("setting", ("save 900 1", "appendonly yes"))
+@pytest.mark.parametrize("setting", ("", "save 900 1", "appendonly yes"))
 def test_persistence_without_dir_uses_the_working_directory(setting, home):
     for count in (1, 2):
         with Dht(home, SOCKET_ONLY + setting) as dht:
             assert dht.client().incr("starts") == count
+    assert list(home.glob("era-*"))
 
 
-def test_ignored_settings_and_missing_persistence_are_logged(home):
+def test_ignored_settings_are_logged(home):
     with Dht(home, SOCKET_ONLY + "from-the-future 1\n") as dht:
-        assert "from-the-future" in dht.log() and "nothing is stored on disk" in dht.log()
+        assert "from-the-future" in dht.log()
 
 
 @pytest.mark.parametrize(
@@ -304,7 +305,7 @@ def check_cluster(address, keys):
 
 
 def test_cluster_tools_count_each_key_once(home):
-    with Dht(home, None, "--port", "0") as dht:
+    with Dht(home, None, *AS_CLUSTER, "--port", "0") as dht:
         dht.client().mset(dict.fromkeys(range(100), "value"))
         check_cluster(dht.keys["resp"], 100)
         cluster = redis.RedisCluster(*dht.keys["resp"].split(":"))

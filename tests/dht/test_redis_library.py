@@ -96,15 +96,15 @@ def test_both_versions_of_the_protocol(server):
         assert r.info("server")["redis_version"]
 
 
-def test_every_core_serves_every_key_at_its_own_port(server):
-    cores = [redis.Redis(host=host, port=port, socket_timeout=WAIT_SECONDS_MAX) for host, port in server.cores]
+def test_every_core_serves_every_key_at_its_own_port(cluster_server):
+    cores = [redis.Redis(host=host, port=port, socket_timeout=WAIT_SECONDS_MAX) for host, port in cluster_server.cores]
     for number in range(500):
         assert cores[number % len(cores)].set(f"c{number}", number)
     for number in range(500):
         assert cores[(number + 1) % len(cores)].get(f"c{number}") == b"%d" % number
     # A core counts its own keys at its own port, as a node of a cluster does.
-    assert sum(core.dbsize() for core in cores) == 500 == client(server).dbsize()
-    assert sorted(key for core in cores for key in core.scan_iter()) == sorted(client(server).scan_iter())
+    assert sum(core.dbsize() for core in cores) == 500 == client(cluster_server).dbsize()
+    assert sorted(key for core in cores for key in core.scan_iter()) == sorted(client(cluster_server).scan_iter())
 
 
 def test_the_other_string_commands(server):

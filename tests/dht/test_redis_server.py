@@ -123,7 +123,7 @@ def test_options_of_dht_work_and_options_override_variables(link):
 def test_an_option_of_redis_keeps_the_meaning_of_a_toml_file(tmp_path):
     (tmp_path / "dht.toml").write_text('port = 0\ndata = "kept"\nlog-segment = "64kb"\n')
     with Server("--config", "dht.toml", "--appendonly", "yes", port=None, cwd=tmp_path) as server:
-        assert server.cores and list(tmp_path.glob("kept/era-*"))
+        assert server.frame and list(tmp_path.glob("kept/era-*"))
 
 
 def test_the_ready_line_of_redis_follows_the_loading_of_the_data(link):

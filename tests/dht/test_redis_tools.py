@@ -68,24 +68,24 @@ def test_redis_cli_repeats(server):
     )
 
 
-def test_redis_cli_follows_the_cluster(server):
+def test_redis_cli_follows_the_cluster(cluster_server):
     for number in range(50):
         assert (
-            tool("redis-cli", server, "-c", "set", f"c{number}", str(number), address=server.cores[0])
+            tool("redis-cli", cluster_server, "-c", "set", f"c{number}", str(number), address=cluster_server.cores[0])
             == "OK\n"
         )
     for number in range(50):
         assert (
-            tool("redis-cli", server, "-c", "get", f"c{number}", address=server.cores[-1])
+            tool("redis-cli", cluster_server, "-c", "get", f"c{number}", address=cluster_server.cores[-1])
             == f"{number}\n"
         )
 
 
-def test_redis_cli_checks_the_cluster(server):
-    host, port = server.cores[0]
+def test_redis_cli_checks_the_cluster(cluster_server):
+    host, port = cluster_server.cores[0]
     command = ["redis-cli", "--cluster", "{}", f"{host}:{port}"]
     for word, expected in [
-        ("info", f"in {len(server.cores)} primaries"),
+        ("info", f"in {len(cluster_server.cores)} primaries"),
         ("check", "[OK] All 16384 slots covered."),
     ]:
         done = subprocess.run(
@@ -98,7 +98,7 @@ def test_redis_cli_checks_the_cluster(server):
         )
 
 
-def test_redis_benchmark_drives_every_core(server):
+def test_redis_benchmark_drives_every_core(cluster_server):
     words = [
         "--cluster",
         "-t",
@@ -113,7 +113,7 @@ def test_redis_benchmark_drives_every_core(server):
         "10000",
         "--csv",
     ]
-    printed = tool("redis-benchmark", server, *words, address=server.cores[0])
+    printed = tool("redis-benchmark", cluster_server, *words, address=cluster_server.cores[0])
     rows = [
         line for line in printed.splitlines() if line.startswith('"') and not line.startswith('"test"')
     ]

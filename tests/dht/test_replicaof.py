@@ -23,7 +23,7 @@ from dht.cluster.replicas import FIRST_THREE, Cluster, ask
 from dht.cluster.shards import stream
 from dht.contents import ask_all
 from dht.replicaof import Address, await_error, catch_up, check_equal, follow, info
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
 SENTINEL = "sentinel-0123abcd-cmd"
@@ -192,7 +192,7 @@ def test_dht_that_starts_later_is_refused_and_the_data_stay_usable(tmp_path: Pat
     replica = Server(*options, "--replicaof", "127.0.0.1", port).start()
     await_error(replica.resp, "refuses")
     assert status_of(replica, "/readyz") == 503
-    with Server("--frame-port=0", "--metrics-port=0", "--core-port=0", port=port):
+    with Server("--frame-port=0", "--metrics-port=0", "--durability=memory", port=port):
         assert replica.process.wait(WAIT_SECONDS_MAX) == 2 and "--join" in replica.log()
     with Server(*options) as dht:
         assert ask(dht.resp, "INCR", "own") == 2
@@ -205,14 +205,14 @@ def await_refusal(address: Address, *request: object) -> None:
 @pytest.mark.parametrize("spread", ["auto", "always"])
 def test_command_that_names_a_dht_fails_reads_and_health_checks(node: Durable, spread: str) -> None:
     with Server() as other, primary() as redis:
-        assert ask(node.restart("--spread", spread), "REPLICAOF", *other.resp) == b"OK"
+        assert ask(node.restart(*AS_CLUSTER, "--spread", spread), "REPLICAOF", *other.resp) == b"OK"
         for _ in range(2):
             for core in node.cores:
                 await_refusal(core, "PING")
             for request in ["GET a", "GET b", "DBSIZE", "SET a 1", "EVAL return(1) 0"]:
                 await_refusal(node.resp, *request.split())
             assert status_of(node, "/healthz") == status_of(node, "/readyz") == 503
-            node.restart("--spread", spread)
+            node.restart(*AS_CLUSTER, "--spread", spread)
         await_refusal(node.resp, "PING")
         follow(node.resp, redis.resp)
         assert ask(node.resp, "PING") == b"PONG" and status_of(node, "/readyz") == 200
@@ -223,7 +223,7 @@ def test_copy_can_be_promoted_after_a_dht_has_taken_the_address_of_its_primary()
         ask(redis.resp, "SET", "key", "copied")
         until(lambda: ask(replica.resp, "GET", "key") == b"copied", "the copy")
         redis.process.kill_tree()
-        with Server("--frame-port=0", "--metrics-port=0", "--core-port=0", port=redis.resp[1]):
+        with Server("--frame-port=0", "--metrics-port=0", "--durability=memory", port=redis.resp[1]):
             await_refusal(replica.resp, "PING")
             assert promote(replica.resp) == b"OK" and ask(replica.resp, "GET", "key") == b"copied"
 

@@ -13,12 +13,12 @@ from support.waiting import until
 from dht.cluster.replicas import Cluster, ask
 from dht.contents import ask_all
 from dht.memory import MIB, peak_mib
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 DATA_MIB = 96
 # This is the sizing rule of the manual, with less room for the buffers of the cores.
 PEAK_MIB = DATA_MIB * 1.15 + 30
-OPTIONS = ["--snapshot-after", 0, "--log-segment", "8mb"]
+OPTIONS = [*AS_CLUSTER, "--snapshot-after", 0, "--log-segment", "8mb"]
 WRITES = {
     "string": lambda key, value: ("SET", key, value),
     "hash": lambda key, value: ("HSET", key, "field", value),

@@ -314,7 +314,7 @@ def test_a_copy_whose_log_ends_before_the_last_save_needs_an_intact_dump(tmp_pat
 
 def test_a_copy_without_settings_of_redis_needs_an_intact_snapshot(tmp_path):
     volume = Volume(tmp_path / "data")
-    with Server("--data", volume.path, "--log-segment", "256kb", "--cluster-enabled", "no") as server:
+    with Server("--data", volume.path, "--log-segment", "256kb") as server:
         volume.resp = server.resp
         # The name of the directory must not be mistaken for the name of the damaged file.
         copy = volume.fill(300, 1000).save().copy_while_writing(tmp_path / "core-0.snapshot.copy")
@@ -322,7 +322,7 @@ def test_a_copy_without_settings_of_redis_needs_an_intact_snapshot(tmp_path):
     damaged = Volume(shutil.copytree(copy, tmp_path / "damaged"))
     os.truncate(next(damaged.path.glob("era-*/core-0.snapshot")), 200_000)
     assert "core-0.snapshot" in damaged.refusal()
-    with Server("--data", copy, "--cluster-enabled", "no") as server:
+    with Server("--data", copy) as server:
         assert ask(server.resp, "DBSIZE") == 300 and "is a copy" in server.log()
 
 

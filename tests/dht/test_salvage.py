@@ -21,7 +21,7 @@ def dht(*words):
 
 
 def serve(data, *options):
-    return Server("--data", data, "--durability", "sync", "--log-segment", "64kb", "--cluster-enabled", "no", *options)
+    return Server("--data", data, "--durability", "sync", "--log-segment", "64kb", *options)
 
 
 def contents(folder):

@@ -126,10 +126,10 @@ def test_info_shows_the_arrangement(options, name):
         assert [info[field] for field in fields] == [name, used, used, 0, "start"]
 
 
-def test_each_port_of_a_gathered_server_serves_only_its_own_keys(server):
-    with redis.Redis(*server.resp) as client, contextlib.ExitStack() as stack:
+def test_each_port_of_a_gathered_server_serves_only_its_own_keys(cluster_server):
+    with redis.Redis(*cluster_server.resp) as client, contextlib.ExitStack() as stack:
         client.mset(dict.fromkeys(range(1000), 0))
-        ports = [stack.enter_context(redis.Redis(*port)) for port in server.cores]
+        ports = [stack.enter_context(redis.Redis(*port)) for port in cluster_server.cores]
         shares = [set(port.scan_iter()) for port in ports]
         assert all(shares) and sum(map(len, shares)) == len(set().union(*shares)) == 1000
         assert [port.dbsize() for port in ports] == [len(share) for share in shares]

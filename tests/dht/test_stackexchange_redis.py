@@ -85,7 +85,7 @@ def node(line):
 
 
 def test_one_server_with_databases():
-    with Server("--cluster-enabled", "no") as server:
+    with Server() as server:
         for opening in OPENINGS:
             with Wire(server.resp) as wire:
                 known = conclusions(talk(wire, opening))
@@ -96,11 +96,11 @@ def test_one_server_with_databases():
                 assert decoded(wire.ask("MGET", "a", "b", "c")) == [b"1", b"2", b"3"]
 
 
-def test_a_cluster(server):
+def test_a_cluster(cluster_server):
     for opening in OPENINGS:
-        with Wire(server.resp) as wire:
+        with Wire(cluster_server.resp) as wire:
             known = conclusions(talk(wire, opening))
-        assert known["type"] == "cluster" and sorted(known["nodes"]) == sorted(server.cores), known
+        assert known["type"] == "cluster" and sorted(known["nodes"]) == sorted(cluster_server.cores), known
         assert sorted(slot for slots in known["nodes"].values() for slot in slots) == list(range(SLOTS))
         for place, slots in known["nodes"].items():
             with Wire(place) as wire:

@@ -15,7 +15,7 @@ from support.programs import DHT
 from support.timeouts import STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 CA = Authority()
 SERVER = CA.issue("server")
@@ -83,7 +83,7 @@ def redis_conf(*lines):
 
 
 def test_clients_and_the_dashboard_use_tls():
-    with Node("--port", 0, "--tls-cert-file", SERVER.cert, "--tls-key-file", SERVER.key) as node:
+    with Node(*AS_CLUSTER, "--port", 0, "--tls-cert-file", SERVER.cert, "--tls-key-file", SERVER.key) as node:
         assert cli(node, "set", "apples", 5, client=None) == "OK"
         assert "requires TLS" in execute("redis-cli", "-p", node.port, "ping")
         large = os.urandom(4 << 20).hex()

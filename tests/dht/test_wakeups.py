@@ -15,7 +15,7 @@ import pytest
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 
 REQUESTS = 60
 # The pause before each request. It is long enough for every core to go to sleep.
@@ -50,7 +50,7 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls(tmp_path, monke
     monkeypatch.delenv("RINGWISE_TEST_CPUS", raising=False)
     cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
     with (
-        Server("--cores", cores, "--spread", "always", under=strace) as server,
+        Server(*AS_CLUSTER, "--cores", cores, "--spread", "always", under=strace) as server,
         socket.create_connection(server.resp, WAIT_SECONDS_MAX) as client,
     ):
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -91,9 +91,9 @@ def sleeps(process):
     ]
 
 
-def test_an_idle_server_sleeps(server):
+def test_an_idle_server_sleeps(cluster_server):
     time.sleep(1)
-    before = sum(sleeps(server.process))
+    before = sum(sleeps(cluster_server.process))
     time.sleep(IDLE_SECONDS)
-    woken = sum(sleeps(server.process)) - before
-    assert woken <= WAKEUPS_PER_SECOND_MAX * IDLE_SECONDS * len(server.cores), woken
+    woken = sum(sleeps(cluster_server.process)) - before
+    assert woken <= WAKEUPS_PER_SECOND_MAX * IDLE_SECONDS * len(cluster_server.cores), woken

@@ -127,7 +127,8 @@ def environment(folder: pathlib.Path) -> dict[str, str]:
     """Returns our environment, with the programs in PATH and the Python client in PYTHONPATH."""
     path = [str(PROGRAMS), str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]
     client = str(ROOT / "systems/faas/client/src")
-    return {**os.environ, "PATH": ":".join(path), "HOME": str(folder), "PYTHONPATH": client, "TERM": "dumb"}
+    inherited = {name: value for name, value in os.environ.items() if name != "XDG_STATE_HOME"}
+    return {**inherited, "PATH": ":".join(path), "HOME": str(folder), "PYTHONPATH": client, "TERM": "dumb"}
 
 
 def populate(folder: pathlib.Path, files: dict[str, str]) -> None:

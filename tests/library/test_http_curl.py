@@ -3,7 +3,7 @@
 import subprocess
 import tempfile
 
-from dht.server import Server
+from dht.server import AS_CLUSTER, Server
 from library.stand import Stand
 from support.timeouts import WAIT_SECONDS_MAX
 
@@ -24,7 +24,7 @@ def status(*words, data=None):
 
 
 def test_health_and_metrics_of_every_core():
-    with Server() as server:
+    with Server(*AS_CLUSTER) as server:
         page = f"http://{server.keys['metrics']}"
         assert curl(f"{page}/healthz") == "ok\n"
         text = curl(f"{page}/metrics")

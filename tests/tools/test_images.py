@@ -18,7 +18,7 @@ LISTEN = {"RINGWISE_LISTEN=0.0.0.0"}
 DATA = LISTEN | {"RINGWISE_DATA=/data"}
 # For each image: its command, ports, volumes and variables.
 SETTINGS = {
-    "dht": ("/dht serve", {6379, 9121}, {"/data"}, DATA | {"RINGWISE_CLUSTER_ENABLED=no"}),
+    "dht": ("/dht serve", {6379, 9121}, {"/data"}, DATA),
     "redis": ("docker-entrypoint.sh redis-server", {6379}, {"/data"}, {"RINGWISE_REDIS_IMAGE=1"}),
     "balancer": ("/balancer serve", {5000}, {"/var/lib/ringwise"}, LISTEN | {"RINGWISE_INSECURE_OPEN=true"}),
     "replica": ("/balancer replica", {5000}, set(), LISTEN),

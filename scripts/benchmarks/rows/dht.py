@@ -138,7 +138,7 @@ def eviction(
 
 def routed_store(bed: Testbed, name: str) -> Server:
     """Starts dht. For OWNERS_PORTS, loadgen acts as a cluster client, so that no request crosses cores."""
-    server = store(bed, name)
+    server = store(bed, name, is_cluster=name == OWNERS_PORTS)
     if name == OWNERS_PORTS:
         fill(bed, server)
         server.scheme = "resp-cluster"
@@ -162,11 +162,6 @@ def tail(bed: Testbed, server: Server) -> Sample:
     rate = math.ceil(VALKEY_RATES[bed.tools["Valkey"]] / 2)
     sample = p99(bed, server, f"--rate {rate} -c 10000 --timeout 30s", length=5)
     return sample | {"offered per second": rate, "real-time priority": os.sched_getparam(0).sched_priority}
-
-
-def snapshot_store(bed: Testbed, name: str) -> Server:
-    """Starts dht with its default log, or a peer without one. Each then restarts from its snapshot."""
-    return store(bed, name, "batch" if name == "dht" else None)
 
 
 def store_rows(prefix: str) -> list[Row]:
@@ -212,7 +207,7 @@ SETUPS = [
         Special("dht-drivers-get", "GET", gets),
         SlowSpecial("dht-drivers-10000", "GET, 10,000 connections", ten_thousand),
     ]),
-    Setup("with a log", THREADED_STORES, partial(store, durability="batch"), [
+    Setup("with a log", THREADED_STORES, partial(store, durability="write"), [
         Row("dht-log-set", "SET", sets),
         Row("dht-log-set16", "SET, depth 16", partial(sets, depth=16)),
     ]),
@@ -229,7 +224,7 @@ SETUPS = [
             partial(throughput, options="--mix get=1 --reconnect", has_tls=True)),
     ]),
     Setup("all cores", STORES, store, [Undivided("dht-memory", "memory per key", memory, has_profile=False)]),
-    Setup("all cores", STORES, snapshot_store, [
+    Setup("all cores", STORES, partial(store, durability="memory"), [
         Undivided("dht-restart", "a restart with 500,000 keys", restart, has_profile=False),
     ]),
     Setup("all cores", STORES, store, [

@@ -195,7 +195,7 @@ def setup(title: str, start: Start, *rows: Row, contestants: list[str] = CONTEST
     return Setup(title, contestants, partial(start_on_one_cpu, start), list(rows), has_one_core=True)
 
 
-with_log = partial(store, durability="batch")
+with_log = partial(store, durability="write")
 small_sets = partial(bursts, f"SET {KEY} {VALUE}", depth=16)
 large_sets = partial(bursts, f"SET {KEY} {'x' * 4000}", keys=2000)
 

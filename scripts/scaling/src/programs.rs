@@ -80,7 +80,7 @@ impl<'a> Layout<'a> {
             ),
             Program::Dht => format!(
                 "./dht serve --nodes nodes.json --id {id} --listen {address} --core-port {} --metrics-port {} \
-                 --placement {} --cores {cores} --auth-file password",
+                 --placement {} --cores {cores} --auth-file password --durability memory",
                 port(DHT_CORES),
                 port(HTTP),
                 self.scenario.placement

@@ -74,6 +74,8 @@ pub struct Host {
     pub memory_bytes: u64,
     /// The memory limit of the process's control groups.
     pub container_bytes: Option<u64>,
+    /// The absolute path of the data directory, as CONFIG GET shows it.
+    pub data_directory: Option<String>,
     /// The process ID, as INFO shows it; 0 if there is no real process, as in a simulation.
     pub pid: u32,
     /// Random bytes that differ after each start.

@@ -32,7 +32,7 @@ RELEASED_COMMANDS = {
 class Project(Processes):
     def up(self, commands, program=DHT):
         for name, line in commands.items():
-            image = {"RINGWISE_LISTEN": HOSTS[name], "RINGWISE_DATA": f"data-{name}", "RINGWISE_CLUSTER_ENABLED": "no"}
+            image = {"RINGWISE_LISTEN": HOSTS[name], "RINGWISE_DATA": f"data-{name}"}
             words = line.replace("/key/", "").split()
             self.spawn(name, [program, *words, "--log-segment=1mb"], env=image, cwd=self.folder)
             self.await_ready(name)

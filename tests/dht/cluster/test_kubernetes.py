@@ -48,7 +48,7 @@ class StatefulSet(Processes):
         words = [re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], word) for word in self.container["args"]]
         words = [word.replace("/secrets", str(self.folder / "secrets")) for word in words]
         # The image sets the first two variables, to the pod's own network and volume.
-        image = {"RINGWISE_LISTEN": self.hosts[pod], "RINGWISE_DATA": f"data-{pod}", "RINGWISE_CLUSTER_ENABLED": "no"}
+        image = {"RINGWISE_LISTEN": self.hosts[pod], "RINGWISE_DATA": f"data-{pod}"}
         self.spawn(pod, [DHT, *words, "--log-segment=1mb"], env=image, cwd=self.folder)
         self.await_ready(pod)
         port = self.ports[self.container["livenessProbe"]["tcpSocket"]["port"]]

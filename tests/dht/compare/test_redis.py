@@ -360,7 +360,7 @@ def test_random_requests_get_the_same_replies(count, full):
     seeds = selected_seeds(FULL_SEEDS if full else count)
     servers, unavailable = references()
     report, covered, problems = Report(), set(), []
-    one_core = Server("--cores", str(min(os.sched_getaffinity(0))), "--cluster-enabled", "no", *QUIET)
+    one_core = Server("--cores", str(min(os.sched_getaffinity(0))), *QUIET)
     with Server(*QUIET) as default, one_core as standalone:
         with Wire(default.resp) as wire:
             unknown = command_table.listed(wire) - set(COMMANDS)

@@ -90,7 +90,7 @@ def read_cluster(where, facts):
 
 
 def empty_node():
-    return serving(DHT, "serve", "--listen", NODE_HOST.format(1), "--port", NODE_PORT)
+    return serving(DHT, "serve", "--listen", NODE_HOST.format(1), "--port", NODE_PORT, "--durability", "memory")
 
 
 def write_backup(folder):

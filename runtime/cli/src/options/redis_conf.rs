@@ -91,11 +91,12 @@ const MAXIMA: &[(&str, u64)] = &[
 ];
 
 /// The settings that determine which of Redis's data files are loaded, and when and how they are written.
-const FILE_SETTINGS: [&str; 10] = [
+const FILE_SETTINGS: [&str; 11] = [
     "dir",
     "dbfilename",
     "appenddirname",
     "appendfilename",
+    "appendfsync",
     "appendonly",
     "aof-load-truncated",
     "rdbcompression",
@@ -220,7 +221,7 @@ pub(super) fn options(
 enum Persistence {
     /// `appendonly yes`, with the corresponding `--durability`.
     Log(&'static str),
-    /// `save` with intervals. dht then keeps its default durability, `batch`, which loses less data than Redis's periodic snapshots.
+    /// `save` with intervals, which may be Redis's default. `dht` chooses the durability from the [`FILE_SETTINGS`] that the user has given.
     Snapshots,
     /// `save ""` with `shutdown-on-sigterm save`.
     AtShutdown,

@@ -52,6 +52,12 @@ impl Durability {
         }
     }
 
+    /// Whether acknowledged writes survive a crash of the process, as Redis's `appendonly yes` promises.
+    #[must_use]
+    pub const fn survives_kill(self) -> bool {
+        matches!(self, Self::Write | Self::Sync)
+    }
+
     /// Whether writes are logged, but reach the disk only after they are acknowledged.
     #[must_use]
     pub const fn syncs_later(self) -> bool {

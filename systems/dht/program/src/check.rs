@@ -12,7 +12,7 @@ use std::path::PathBuf;
 /// The options of `dht check`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Options {
-    /// The data directory, as given to --data
+    /// The data directory, which the server logs when it starts
     #[arg(value_name = "DIR")]
     data: PathBuf,
     /// ID of the node that wrote the directory

@@ -18,7 +18,10 @@ pub(crate) fn read(path: &Path, id: u16, restored: &mut Restored) -> Result<Vec<
     let unknown = restored.end();
     let logs = logs?;
     let problem = if logs.is_empty() {
-        format!("{} holds no logs: pass the directory that was given to --data", path.display())
+        format!(
+            "{} holds no logs: pass the data directory, which the server logs when it starts",
+            path.display()
+        )
     } else if unknown > 0 {
         format!("{unknown} records have a format that this version cannot read")
     } else {

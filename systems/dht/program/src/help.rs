@@ -5,7 +5,7 @@ use cli::options::{Help, Page};
 pub(super) const HELP: Help = Help {
     examples: &[
         "dht serve --data keys",
-        "dht serve --max-memory 2gb --max-memory-policy allkeys-lru",
+        "dht serve --durability memory --max-memory 2gb --max-memory-policy allkeys-lru",
         "dht cluster status",
         "dht serve --port 6380 --data node2 --key-file key --join 127.0.0.1:6379",
         "dht client --host 10.0.0.1",
@@ -51,7 +51,12 @@ pub(super) const HELP: Help = Help {
         Page { commands: "doctor", common: "config tls-*", headings: &[] },
     ],
     notes: &[
-        ("serve", "data", "; without it, nothing is stored on disk"),
+        (
+            "serve",
+            "data",
+            " [default: a directory for the port under `$XDG_STATE_HOME/ringwise/dht` or ~/.local/state/ringwise/dht; none with --durability \
+             memory or --port 0]",
+        ),
         ("serve", "insecure-open", ". Every client then has full access"),
     ],
 };

@@ -6,7 +6,7 @@ use reactor::cgroup::ContainerLimits;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::UNIX_EPOCH;
 
-pub(crate) fn describe() -> Host {
+pub(crate) fn describe(data_directory: Option<String>) -> Host {
     let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total_kib = memory
         .lines()
@@ -16,6 +16,7 @@ pub(crate) fn describe() -> Host {
         os: format!("Linux {} {}", reactor::doctor::kernel_release(), std::env::consts::ARCH),
         memory_bytes: total_kib.unwrap_or(0u64) * 1024,
         container_bytes: ContainerLimits::of_this_process().memory,
+        data_directory,
         pid: std::process::id(),
         run_id: core::array::from_fn(|index| random.hash_one(index) as u8),
         started_at: WallTime::from_millis(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)),

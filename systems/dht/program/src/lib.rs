@@ -28,6 +28,7 @@ mod salvage;
 mod shard_map;
 mod small_disk;
 mod static_nodes;
+mod storage;
 mod tls_setup;
 mod volume;
 
@@ -50,6 +51,7 @@ use replica_of::ReplicaOfOptions;
 use replication::ReplicationOptions;
 use static_nodes::This;
 use std::path::Path;
+use storage::{Endpoint, Storage};
 use tls_setup::TlsSetupOptions;
 use volume::Volume;
 
@@ -88,9 +90,9 @@ struct Serve {
     ports: PortOptions,
     #[command(flatten)]
     tls: TlsSetupOptions,
-    /// Whether the server presents itself to clients as a Redis cluster. Without --key-file, each core appears as one node. With `no`, the
-    /// server answers like a standalone Redis, so clients do not switch to cluster mode. A cluster with several shards always uses `yes`
-    /// [default: no with --key-file and without --shard, otherwise yes]
+    /// Whether the server presents itself to clients as a Redis cluster. On a single server, each core appears as one node. With `no`, the
+    /// server answers like a standalone Redis. A cluster with several shards always uses `yes` [default: yes with --shard or --placement
+    /// ring, and on a single server with a fixed --core-port or a --cluster-announce option; otherwise no]
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     cluster_enabled: Option<bool>,
@@ -148,7 +150,9 @@ impl Serve {
             "a replicated node needs a data directory: set one with --data DIR"
         } else if self.cluster.nodes.is_some() {
             "--nodes divides the keys among nodes, while --key-file gives every node all keys: use only one of them"
-        } else if self.ports.cluster_client_port.is_some() && self.limits.cluster_announce == Announce::Node {
+        } else if self.ports.cluster_client_port.is_some()
+            && self.limits.cluster_announce == Some(Announce::Node)
+        {
             "--cluster-announce node sends cluster clients to --port: leave out --cluster-client-port"
         } else if self.ports.core_port.is_some() {
             "the cores of a replicated node have no ports of their own: leave out --core-port"
@@ -160,52 +164,54 @@ impl Serve {
         Err(ExitError::misuse(conflict.to_owned()))
     }
 
-    /// Warns if the server was started with a redis.conf that configures no storage. In that case nothing is stored on disk. Redis would
-    /// write snapshots by default, so the user might not expect to lose the data.
-    fn warn_of_data_loss(&self) {
-        if self.redis.redis_files.is_some() && self.common.data.is_none() && self.limits.durability.is_none()
-        {
-            let warning = "nothing is stored on disk, because the settings have no dir, save or appendonly: add \
-                           `dir` to keep the data, or `save \"\"` for a cache";
-            logs::say(Level::Warn, warning);
-        }
+    /// Whether the server presents itself as a cluster.
+    fn is_cluster_enabled(&self, is_on_ring: bool) -> bool {
+        // `--core-port 0` does not count: it only keeps the ports out of the way, and leaves no address that a client could rely on.
+        let has_option_for_cluster_clients = self.ports.core_port.is_some_and(|port| port != 0)
+            || self.limits.cluster_announce.is_some()
+            || self.limits.cluster_announce_ip.is_some()
+            || self.tls.has_announcement();
+        // A replicated node also announces its address to Sentinel clients, so those options say nothing about its clients.
+        let default = if self.replication.is_enabled() {
+            self.replication.shard.is_some()
+        } else {
+            is_on_ring || has_option_for_cluster_clients
+        };
+        // Cluster clients address nodes by their ports.
+        self.cluster_enabled.unwrap_or(default) && self.ports.has_tcp()
     }
 
-    /// Returns the value of `--durability`. The default is `batch` with a data directory and `memory` without one. A replicated node always
-    /// uses `sync`.
+    /// Returns the durability that the options demand, if any. A replicated node always uses `sync`.
     ///
     /// # Errors
-    /// Status 2 if the chosen durability needs a data directory and there is none, or if it contradicts `--key-file`.
-    fn durability(&self) -> Result<Durability, ExitError> {
-        if self.replication.is_enabled() {
-            const WHY: &str = "a replicated node syncs every write to disk";
-            match self.limits.durability {
-                None | Some(Durability::Sync) => {}
-                // For a redis.conf, this is only a warning. Nearly every such file has `appendfsync everysec`, and a stronger
-                // guarantee breaks nothing.
-                Some(_) if self.redis.redis_files.is_some() => {
-                    logs::say(
-                        Level::Warn,
-                        &format!("{WHY}, as with `appendfsync always`, so the weaker setting is ignored"),
-                    );
-                }
-                Some(weaker) => {
-                    return Err(ExitError::misuse(format!(
-                        "{WHY}: leave out --durability {}",
-                        weaker.name()
-                    )));
-                }
+    /// Status 2 if `--durability` contradicts `--key-file`.
+    fn durability(&self) -> Result<Option<Durability>, ExitError> {
+        const WHY: &str = "a replicated node syncs every write to disk";
+        match self.limits.durability {
+            chosen if !self.replication.is_enabled() => return Ok(chosen),
+            None | Some(Durability::Sync) => {}
+            // For a redis.conf, this is only a warning. Nearly every such file has `appendfsync everysec`, and a stronger
+            // guarantee breaks nothing.
+            Some(_) if self.redis.redis_files.is_some() => {
+                logs::say(
+                    Level::Warn,
+                    &format!("{WHY}, as with `appendfsync always`, so the weaker setting is ignored"),
+                );
             }
-            return Ok(Durability::Sync);
+            Some(weaker) => {
+                return Err(ExitError::misuse(format!("{WHY}: leave out --durability {}", weaker.name())));
+            }
         }
-        match (self.limits.durability, &self.common.data) {
-            (Some(args), Some(_)) | (Some(args @ Durability::Memory), None) => Ok(args),
-            (None, Some(_)) => Ok(Durability::Batch),
-            (None, None) => Ok(Durability::Memory),
-            (Some(Durability::Batch | Durability::Write | Durability::Sync), None) => Err(ExitError::misuse(
-                "--durability write, batch and sync need a data directory: set one with --data DIR"
-                    .to_owned(),
-            )),
+        Ok(Some(Durability::Sync))
+    }
+
+    /// Returns the place at which clients find the server, or `None` if it picks a free port.
+    fn endpoint<'a>(&'a self, this: Option<&'a This>) -> Option<Endpoint<'a>> {
+        match (self.ports.requested_port(), this) {
+            (Some(0), _) => None,
+            (_, Some(this)) => Some(Endpoint::StaticNode(this)),
+            (Some(port), None) => Some(Endpoint::Port(self.common.main_address(), port)),
+            (None, None) => self.redis.unixsocket.as_deref().map(|path| Endpoint::Socket(path.as_ref())),
         }
     }
 }
@@ -274,10 +280,9 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     args.limits.choose_allocator();
     let count = reactor::core_count(&cores);
     doctor::before_start(count, args.limits.max_clients as usize)?;
-    let announce = args.limits.cluster_announce;
-    // Cluster mode requires TCP, because cluster clients address nodes by their ports.
-    let cluster_enabled = args.cluster_enabled.unwrap_or(key.is_none() || args.replication.shard.is_some())
-        && args.ports.has_tcp();
+    let storage = Storage::choose(common, durability, args.redis.files(), args.endpoint(this.as_ref()))?;
+    let announce = args.limits.cluster_announce.unwrap_or(Announce::Cores);
+    let cluster_enabled = args.is_cluster_enabled(!nodes.is_empty());
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
     let mut picked = common.data.as_deref().filter(|_| key.is_some()).map(PickedPorts::read);
     let mut tls_config = args.ports.tls.config()?;
@@ -305,7 +310,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let addresses = ports.into_addresses();
     listeners.add_unix_socket(&args.redis, &addresses)?;
     let tls = args.tls.setup(&args.ports.tls, &listeners, this.as_ref(), args.cluster.tls_addresses()?)?;
-    args.warn_of_data_loss();
+    storage.prepare()?;
     settings.limits.cluster_enabled = cluster_enabled;
     if args.strict_pipelines {
         settings.limits.pending_max = 1;
@@ -341,11 +346,11 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         acl,
         page_tokens: args.acl.page_tokens(&args.limits)?,
         renamed_commands: args.redis.renamed_commands()?,
-        durability,
-        has_data: common.data.is_some(),
+        durability: storage.durability,
+        has_data: storage.directory.is_some(),
         nodes,
         replication,
-        host: host::describe().into(),
+        host: host::describe(storage.shown_directory()).into(),
         hooks: Hooks {
             terminate: Some(reactor::terminate),
             warn: Some(|sentence| logs::say(Level::Warn, sentence)),
@@ -359,7 +364,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.cores = cores;
     // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
     // fails, so files that are still in use are not loaded.
-    let volume = Volume::open(args.redis.files(), common.data.as_deref(), plan.node, &mut plan.config)?;
+    let volume = Volume::open(args.redis.files(), storage.directory.as_deref(), plan.node, &mut plan.config)?;
     plan.data = volume.log_directory().map(Path::to_owned);
     plan.recovery = RecoveryScope::All;
     plan.log_version = dht::LOG_VERSION;

@@ -57,8 +57,8 @@ pub(crate) struct LimitOptions {
     /// minute, unless they occurred because the CPU was running another process
     #[arg(long, env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = cli::options::values::span)]
     pub(crate) stall_threshold: Duration,
-    /// When writes are saved to disk, which determines how many a crash or a power failure can lose; all but memory require --data
-    /// [default: sync with --key-file, batch with --data, otherwise memory]
+    /// When writes are saved to disk, which determines how many a crash or a power failure can lose. For a cache, use memory
+    /// [default: sync, unless settings of Redis ask for less; memory with --port 0 and without --data]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
     pub(crate) durability: Option<Durability>,
     /// Size of a write-ahead log segment. Two segments are created at the first start-up
@@ -79,9 +79,9 @@ pub(crate) struct LimitOptions {
     /// The default user's password. Meant for configuration files, because other users can read a command line
     #[arg(long, hide = true, value_name = "PASSWORD")]
     pub(crate) requirepass: Option<String>,
-    /// Which ports the server advertises to Redis cluster clients
-    #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE", default_value = "core", value_parser = one_of(ANNOUNCED))]
-    pub(crate) cluster_announce: Announce,
+    /// Which ports the server advertises to Redis cluster clients [default: core]
+    #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE", value_parser = one_of(ANNOUNCED))]
+    pub(crate) cluster_announce: Option<Announce>,
     /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address; for a
     /// wildcard such as 0.0.0.0, the address that the client connected to]
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_IP", value_name = "HOST", value_parser = cli::options::values::host)]
@@ -94,7 +94,11 @@ const ANNOUNCED: &[(&str, &str, Announce)] = &[
 ];
 
 const DURABILITIES: &[(&str, &str, Durability)] = &[
-    ("memory", "With --data, only SAVE, BGSAVE and a graceful shutdown save the data", Durability::Memory),
+    (
+        "memory",
+        "Nothing is stored, except that with --data, SAVE, BGSAVE and a graceful shutdown save the data",
+        Durability::Memory,
+    ),
     ("batch", "A crash can lose the last 10 ms of writes, plus any being synced", Durability::Batch),
     (
         "write",

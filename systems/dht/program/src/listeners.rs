@@ -38,8 +38,8 @@ pub(super) struct PortOptions {
     /// port]
     #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
     pub(super) frame_port: Option<u16>,
-    /// Port of the first core, for Redis cluster clients; further cores use consecutive ports [default: 7000, or free ports if --port is 0
-    /// or the range would include --port or --tls-port]
+    /// Port of the first core, for Redis cluster clients; further cores use consecutive ports. They are open only in cluster mode,
+    /// which any port but 0 turns on [default: 7000, or free ports if --port is 0 or the range would include --port or --tls-port]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
     pub(super) core_port: Option<u16>,
     /// Port for Redis cluster clients of a replicated node (--key-file). CLUSTER SLOTS reports this port, and clients that connect to it
@@ -102,6 +102,11 @@ impl PortOptions {
     /// Returns the value of `--port`, if it is a number.
     pub(super) fn given_port(&self) -> Option<u16> {
         self.port?.0
+    }
+
+    /// Returns the main RESP port that the options ask for, apart from `--nodes`, or `None` without TCP.
+    pub(super) fn requested_port(&self) -> Option<u16> {
+        self.port.map_or(Some(PORT), |port| port.0).or(self.tls.tls_port)
     }
 
     /// Loads the certificates of `config` into `ports`. Returns the number of the main RESP port, or `None` without TCP.

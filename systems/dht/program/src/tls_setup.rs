@@ -30,6 +30,11 @@ pub(super) struct TlsSetupOptions {
 }
 
 impl TlsSetupOptions {
+    /// Whether a host name or a port is advertised instead of the real one.
+    pub(super) fn has_announcement(&self) -> bool {
+        self.cluster_announce_hostname.is_some() || self.cluster_announce_tls_port != 0
+    }
+
     /// Returns the settings for dialling static nodes or a Redis primary. As in Redis, a node by default presents its server
     /// certificate, and trusts the authority that issues its clients' certificates.
     pub(super) fn dial_config(&self, accept: &AcceptOptions) -> Result<DialConfig, ExitError> {

@@ -160,6 +160,8 @@ pub(crate) enum DumpEvent {
     /// The dump of this SHUTDOWN SAVE has succeeded.
     ShutDown(ReplyTo),
     Intervals(SaveIntervals),
+    /// CONFIG SET has turned the append-only files on.
+    AppendOnly,
     /// The sender has begun or ceased to hold too many old values for the dump.
     Congested(bool),
 }

@@ -32,7 +32,13 @@ impl Dht {
         }
         let snapshots = self.snapshots.status.info(cx.now());
         let dumps = self.dumps.as_ref().map(|dumps| dumps.info(cx.now()));
-        let server = ServerInfo { snapshots, dumps, ..self.node.server_info(session.port.store(), cx.now()) };
+        let is_append_only = self.is_append_only();
+        let server = ServerInfo {
+            is_append_only,
+            snapshots,
+            dumps,
+            ..self.node.server_info(session.port.store(), cx.now())
+        };
         let own = (self.answer(&query, cx), self.transfers.stamp(&self.engine));
         self.queries.ask_other_cores(session, query, server, own, &mut self.clients, &mut self.engine, cx);
         Ok(())

@@ -5,7 +5,6 @@ use super::submission::submit_shard_change;
 use super::{Dht, following, settings};
 use crate::clients::session::Session;
 use crate::config::Config;
-use crate::execution::outbox::DumpRequest;
 use crate::message::DhtContext;
 use crate::stats::replication;
 use data_encoding::HEXLOWER;
@@ -37,18 +36,24 @@ impl Dht {
         }
         let mut words = words.to_vec();
         let intervals = if self.dumps.is_some() { Dumps::take_intervals(&mut words)? } else { None };
+        if let Some(at) = find_appendonly(&words, b"no").filter(|_| !self.is_append_only()) {
+            words.drain(at..at + 2);
+        }
         self.set_parameters(session, &words, cx)?;
         self.node_settings.warn_of_ignored(&words, &self.node);
         if let Some((dumps, intervals)) = self.dumps.as_mut().zip(intervals) {
             dumps.set_intervals(intervals, &mut self.engine);
         }
-        let appends = |[name, value]: &[&[u8]; 2]| {
-            name.eq_ignore_ascii_case(b"appendonly") && value.eq_ignore_ascii_case(b"yes")
-        };
-        if words.as_chunks().0.iter().any(appends) {
-            self.engine.outbox.request_dump(DumpRequest::AppendOnly);
+        if let Some(dumps) = self.dumps.as_mut().filter(|_| find_appendonly(&words, b"yes").is_some()) {
+            dumps.begin_append_only(&mut self.engine);
         }
         Ok(())
+    }
+
+    /// Whether the server keeps the promises of `appendonly yes`: a killed process loses no acknowledged write, and a server in Redis's
+    /// place writes the append-only files.
+    pub(super) fn is_append_only(&self) -> bool {
+        self.node.config.durability.survives_kill() && self.dumps.as_deref().is_none_or(Dumps::is_append_only)
     }
 
     fn set_parameters(&mut self, session: &mut Session, words: &[&[u8]], cx: &mut impl DhtContext) -> Result {
@@ -100,13 +105,15 @@ impl Dht {
             Some(if lowercase == name.as_bytes() { *pattern } else { name.as_bytes() })
         };
         let view = self.engine.role.optional_view().map(|view| view.for_client(session.info.is_tls));
-        let Config { settings, acl, .. } = &self.node.config;
+        let Config { settings, acl, host, .. } = &self.node.config;
         let acl_file = acl.file.as_ref().map(|file| file.path.display().to_string());
         let mut wanted: Vec<(&[u8], String)> = self
             .node
             .parameters(settings)
             .into_iter()
-            .filter(|(name, _)| *name != "save" || self.dumps.is_none())
+            .filter(|(name, _)| *name != "appendonly" && (*name != "save" || self.dumps.is_none()))
+            .chain([("appendonly", if self.is_append_only() { "yes" } else { "no" }.to_owned())])
+            .chain(host.data_directory.clone().filter(|_| self.dumps.is_none()).map(|path| ("dir", path)))
             .chain(self.dumps.iter().flat_map(|dumps| dumps.parameters()))
             .chain([("aclfile", acl_file.unwrap_or_default())])
             .chain(replication::replicaof_parameter(
@@ -133,4 +140,12 @@ impl Dht {
             }
         })
     }
+}
+
+/// Returns the position of `appendonly VALUE` among the names and values of a CONFIG SET.
+fn find_appendonly(words: &[&[u8]], wanted: &[u8]) -> Option<usize> {
+    let is_wanted = |[name, value]: &[&[u8]; 2]| {
+        name.eq_ignore_ascii_case(b"appendonly") && value.eq_ignore_ascii_case(wanted)
+    };
+    words.as_chunks().0.iter().position(is_wanted).map(|pair| 2 * pair)
 }

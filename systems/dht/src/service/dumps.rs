@@ -98,6 +98,15 @@ impl Dumps {
         engine.outbox.request_dump(DumpRequest::SetIntervals(intervals));
     }
 
+    pub(super) fn is_append_only(&self) -> bool {
+        self.settings.is_append_only
+    }
+
+    pub(super) fn begin_append_only(&mut self, engine: &mut Engine) {
+        self.settings.is_append_only = true;
+        engine.outbox.request_dump(DumpRequest::AppendOnly);
+    }
+
     pub(super) fn on_event(
         &mut self,
         event: DumpEvent,
@@ -132,6 +141,7 @@ impl Dumps {
                 config.hooks.terminate.inspect(|terminate| terminate());
             }
             DumpEvent::Intervals(intervals) => self.settings.intervals = intervals,
+            DumpEvent::AppendOnly => self.settings.is_append_only = true,
             DumpEvent::Congested(is_congested) => {
                 self.congested_cores =
                     if is_congested { self.congested_cores + 1 } else { self.congested_cores - 1 };

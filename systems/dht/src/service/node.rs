@@ -73,7 +73,7 @@ impl Node {
         self.config.hooks.warn.inspect(|warn| warn(sentence));
     }
 
-    /// Returns the facts about the server that INFO shows, without those about snapshots.
+    /// Returns the facts about the server that INFO shows, without those about snapshots and dumps.
     pub(super) fn server_info(&self, port_store: Option<StoreId>, now: Instant) -> ServerInfo {
         ServerInfo {
             host: self.config.host.clone(),
@@ -84,6 +84,7 @@ impl Node {
             limits: *self.limits(),
             cores: self.shard.cores,
             durability: self.config.durability,
+            is_append_only: false,
             snapshots: SnapshotInfo::default(),
             dumps: None,
             is_cluster: port_store.is_some(),

@@ -35,6 +35,7 @@ pub(crate) struct ServerInfo {
     pub(crate) limits: Limits,
     pub(crate) cores: u16,
     pub(crate) durability: Durability,
+    pub(crate) is_append_only: bool,
     pub(crate) snapshots: SnapshotInfo,
     pub(crate) dumps: Option<SnapshotInfo>,
     /// The store at whose port the client is connected, if any.
@@ -226,7 +227,7 @@ fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "rdb_current_bgsave_time_sec", seconds(saves.running_seconds));
     line(text, "rdb_saves", saves.finished);
     line(text, "rdb_last_cow_size", sum(cores, |stats| stats.snapshot_memory));
-    line(text, "aof_enabled", u8::from(info.durability != Durability::Memory));
+    line(text, "aof_enabled", u8::from(info.is_append_only));
     // BGREWRITEAOF starts a snapshot, and with `appendonly yes` also a dump.
     let is_rewriting = snapshots.running_seconds.is_some() || cores.iter().any(|stats| stats.is_rewriting);
     line(text, "aof_rewrite_in_progress", u8::from(is_rewriting));

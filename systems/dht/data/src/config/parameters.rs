@@ -161,7 +161,7 @@ pub fn all(
         ),
         ("acllog-max-len", settings.logins.log_max.to_string()),
         ("appendfsync", if durability == Durability::Sync { "always" } else { "everysec" }.into()),
-        ("appendonly", yes_or_no(durability != Durability::Memory)),
+        ("appendonly", yes_or_no(durability.survives_kill())),
         ("bind", tcp.map_or_else(String::new, |at| with_others(at.ip().to_string()))),
         ("busy-reply-threshold", settings.scripts.busy_after.as_millis().to_string()),
         ("client-output-buffer-limit", limits.output.to_string()),
@@ -239,11 +239,11 @@ pub fn parse_changes(
     }
     let mut changes = Vec::new();
     for (name, value) in seen.into_iter().zip(words.iter().skip(1).step_by(2)) {
-        changes.extend(parse_one(&name, value, current_value(&name).unwrap_or_default(), &settings.limits)?);
-        // The value is `yes`. That has been reported all along, but a client that sets it expects the guarantee of Redis.
-        if name == "appendonly" && durability == Durability::Batch {
+        if name == "appendonly" && value.eq_ignore_ascii_case(b"yes") && durability == Durability::Batch {
             changes.push(ConfigChange::WriteBeforeReply);
+            continue;
         }
+        changes.extend(parse_one(&name, value, current_value(&name).unwrap_or_default(), &settings.limits)?);
     }
     Ok(changes)
 }

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 const SERVE: Mode = Mode {
     program: PROGRAM,
-    arguments: "serve --port 0",
+    arguments: "serve --port 0 --cluster-enabled yes",
     guards: "--auth-file {}/tokens",
     probes: &[
         ("resp", b"GET a\r\n", "-NOAUTH"),

@@ -14,9 +14,10 @@ fn start(options: &[&str]) -> Program {
 fn merged_streams_show_ready_once_and_log_lines_have_timestamps() {
     let both = ["-c", "exec \"$0\" serve --port 0 2>&1", PROGRAM];
     let mut server = Program::start(Command::new("sh").args(both));
-    // The notice of a fallback to epoll precedes the READY line.
-    if !server.ready.starts_with("READY") {
-        assert!(server.ready.contains("epoll"), "{}", server.ready);
+    // The notice of a fallback to epoll and the line about the storage precede the READY line.
+    while !server.ready.starts_with("READY") {
+        assert!(server.ready.contains("epoll") || server.ready.contains("durability"), "{}", server.ready);
+        server.ready.clear();
         server.out.read_line(&mut server.ready).expect("the text is UTF-8");
     }
     server.terminate();

@@ -6,7 +6,7 @@ use cli_testing::{Program, free_port};
 use std::io::{Read as _, Write as _};
 use std::process::Command;
 
-const SERVE: &str = "serve --frame-port 0 --core-port 0 --metrics-port 0 --port";
+const SERVE: &str = "serve --frame-port 0 --metrics-port 0 --durability memory --port";
 
 #[test]
 fn exactly_one_of_several_simultaneous_programs_gets_the_port() {

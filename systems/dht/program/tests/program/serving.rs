@@ -30,7 +30,7 @@ fn matches_every_transcript() {
         ("acl.txt", include_str!("../../../transcripts/acl.txt")),
         ("watch.txt", include_str!("../../../transcripts/watch.txt")),
     ] {
-        let server = start(&[]);
+        let server = start(&["--cluster-enabled", "yes"]);
         server.check(name, text, &["resp", "frame", "metrics"]);
         assert_eq!(server.end(), Some(0), "{name}");
     }
@@ -64,7 +64,7 @@ fn info_counts_sent_bytes() {
 
 #[test]
 fn ready_line_lists_the_resp_port_the_pid_and_a_working_core_port() {
-    let server = start(&["--cores", "0"]);
+    let server = start(&["--cluster-enabled", "yes", "--cores", "0"]);
     assert!(server.ready.starts_with("READY dht resp=127.0.0.1:"), "{:?}", server.ready);
     assert_eq!(server.value("pid"), server.child.id().to_string());
     server.check("core", "> PING\n< +PONG\n", &["cores"]);
@@ -146,7 +146,7 @@ fn cluster_announce_node_assigns_every_slot_to_the_main_port() {
 
 #[test]
 fn without_a_cluster_there_is_one_port_for_all_keys() {
-    let server = start(&["--cluster-enabled", "no"]);
+    let server = start(&[]);
     assert!(!server.ready.contains("cores="), "{:?}", server.ready);
     let text = "> CLUSTER NODES\n< -ERR This instance has cluster support disabled\n> MSET a 1 b 2\n< +OK\n";
     server.check("resp", text, &["resp"]);
@@ -159,7 +159,7 @@ fn without_a_cluster_there_is_one_port_for_all_keys() {
 #[test]
 fn a_wildcard_listener_advertises_the_address_that_the_client_used() {
     let users = file("any-address", "sesame");
-    let server = start(&["--listen", "0.0.0.0", "--auth-file", &users]);
+    let server = start(&["--cluster-enabled", "yes", "--listen", "0.0.0.0", "--auth-file", &users]);
     for host in ["127.0.0.1", "127.0.0.2"] {
         let mut stream =
             TcpStream::connect((host, server.at("resp").port())).expect("the server is listening");

@@ -124,6 +124,7 @@ impl Scheduler {
             }
             DumpRequest::Rewrite => self.request_rewrite(Urgency::Requested, cx),
             DumpRequest::AppendOnly => {
+                engine.outbox.announce_dump(&DumpEvent::AppendOnly);
                 if !core::mem::replace(&mut self.settings.is_append_only, true) {
                     self.request_rewrite(Urgency::Backup, cx);
                 }
