@@ -1,12 +1,18 @@
-"""Mounts small file systems that a test can fill or break. This needs root, mount, losetup and mkfs.ext4."""
+"""Mounts small file systems that a test can fill or break. This needs root, mount, losetup and the mkfs of each file system."""
 
 import contextlib
+import fcntl
 import os
 import pathlib
+import struct
 import subprocess
 import tempfile
 
 from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+# The ioctl that stops a file system at once, and its flag for dropping whatever is not on the disk yet.
+FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 
 
 def command(*words):
@@ -28,16 +34,16 @@ def memory_disk(size):
 
 
 @contextlib.contextmanager
-def loop_disk(megabytes):
-    """Mounts an ext4 on a loop device, and yields its directory and the device."""
+def loop_disk(megabytes, kind="ext4"):
+    """Mounts a file system on a loop device, and yields its directory and the device."""
     place = pathlib.Path(tempfile.mkdtemp(prefix="ringwise-loop-"))
     image = place.with_suffix(".image")
     image.write_bytes(b"")
     os.truncate(image, megabytes << 20)
-    command("mkfs.ext4", "-q", "-F", str(image))
+    command(f"mkfs.{kind}", "-q", str(image))
     device = command("losetup", "--find", "--show", str(image))
     try:
-        command("mount", "-o", "errors=remount-ro", device, str(place))
+        command("mount", *["-o", "errors=remount-ro"] * (kind == "ext4"), device, str(place))
         try:
             yield place, device
         finally:
@@ -46,3 +52,17 @@ def loop_disk(megabytes):
         command("losetup", "--detach", device)
         image.unlink()
         place.rmdir()
+
+
+def cut_power(place, device, kill):
+    """Drops what the file system has not written to the device, calls `kill` to end its users, and mounts it again."""
+    descriptor = os.open(place, os.O_RDONLY)
+    try:
+        fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+    finally:
+        os.close(descriptor)
+    kill()
+    # The kernel closes the files of an io_uring a little later than the process ends.
+    unmount = ["umount", place]
+    until(lambda: subprocess.run(unmount, check=False, timeout=WAIT_SECONDS_MAX).returncode == 0, "an unused disk")
+    command("mount", device, str(place))

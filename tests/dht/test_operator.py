@@ -1,9 +1,11 @@
 """An operator performs the same random steps on two volumes. Only Redis uses one of them, and dht replaces it on the other.
 
 After a restore, dht has exactly the data of Redis. Other steps may cost Redis writes, but dht keeps all that it has
-acknowledged. If dht refuses to start, the operator follows its advice. RINGWISE_SEEDS selects the seeds.
+acknowledged. If dht refuses to start, the operator follows its advice. The volume of dht is on tmpfs, XFS or Btrfs.
+RINGWISE_SEEDS selects the seeds.
 """
 
+import contextlib
 import os
 import random
 import re
@@ -18,18 +20,21 @@ from support.seeds import selected_seeds
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.disks import memory_disk
-from dht.volumes import PLACEMENTS, Volume, next_second
+from dht.backup_tools import REPLACING_TOOLS, TOOLS_BY_FILE_SYSTEM, run_tool
+from dht.disks import cut_power, loop_disk, memory_disk
+from dht.volumes import PLACEMENTS, Volume, next_second, next_tick
 
 RELEASED = ROOT / "tests/stored_data/caf0486a/dht-redis-volume.tar.xz"
 REDIS_FILES = ["dump.rdb", "appendonlydir"]
+REDIS_PARTS = ["dump.rdb", "appendonlydir/appendonly*"]
 FILLER_BYTES = 2_000_000
 FUTURE_MS = 33_333_333_333_333
 
 
 class Operator:
-    def __init__(self, seed, small_disk, scratch, appendonly):
+    def __init__(self, seed, disk, scratch, appendonly):
         self.random = random.Random(seed)
+        self.file_system, small_disk, self.device = disk
         self.scratch = scratch
         self.is_append_only = appendonly == "yes"
         intervals = self.random.choice(["3600 1", ""]) if self.is_append_only else "3600 1"
@@ -110,6 +115,53 @@ class Operator:
         assert self.ours.contents() == acknowledged
         self.align()
 
+    def cut_power(self):
+        expected = self.theirs.contents()
+        cut_power(self.ours.path.parent, self.device, self.ours.kill)
+        self.ours.start()
+        self.expect(expected)
+
+    def cut_power_after_save(self):
+        self.save()
+        self.write()
+        self.cut_power()
+
+    def cut_power_after_restore(self):
+        self.restore()
+        self.write()
+        self.cut_power()
+
+    def run_tool(self, script, patterns):
+        files = [path for pattern in patterns for path in self.ours.path.glob(pattern) if path.is_file()]
+        to = self.ours.path.with_name("tool")
+        if names := [path.relative_to(self.ours.path) for path in files]:
+            run_tool(script, self.ours, to, names)
+            shutil.rmtree(to)
+
+    def back_up_with_tools(self):
+        """Runs every tool on Redis's files while dht runs, or on any files after a crash."""
+        scripts = list(TOOLS_BY_FILE_SYSTEM[self.file_system].values())
+        self.random.shuffle(scripts)
+        self.save()
+        self.write()
+        for script in scripts[:3]:
+            self.run_tool(script, REDIS_PARTS)
+        self.crash()
+        for script in scripts[3:]:
+            self.run_tool(script, self.random.choice([REDIS_PARTS, ["**/*"]]))
+        self.ours.start()
+
+    def replace_with_tool(self):
+        self.crash()
+        self.run_tool(REPLACING_TOOLS[self.random.choice(sorted(REPLACING_TOOLS))], REDIS_PARTS)
+        self.start_with_own_data()
+
+    def crash(self):
+        if self.device and self.random.random() < 0.5:
+            cut_power(self.ours.path.parent, self.device, self.ours.kill)
+        else:
+            self.ours.kill()
+
     def kill_during_dump(self):
         expected, saves = self.theirs.contents(), self.ours.info("rdb_saves")
         self.ours.ask("BGSAVE")
@@ -151,10 +203,12 @@ class Operator:
 
     def put_back(self, backup):
         end = self.random.choice([Volume.kill, Volume.stop])
-        place = PLACEMENTS[self.random.choice(sorted(PLACEMENTS))]
+        placement = self.random.choice(sorted(PLACEMENTS))
+        place = PLACEMENTS[placement]
         cleared = self.random.choice([[], ["appendonlydir/*"]])
         for volume, folder in zip(self.both, backup):
             end(volume)
+            next_tick()
             place(folder / "dump.rdb", volume.dump)
             if self.is_append_only:
                 volume.remove(*cleared)
@@ -163,6 +217,9 @@ class Operator:
         if self.random.random() < 0.3:
             self.chown()
         self.theirs.start()
+        # The manual requires this step, because `cp -p` of the latest dump leaves no trace.
+        if placement == "cp -p" and backup is self.backups[-1]:
+            self.ours.remove("era-*")
         if not self.ours.try_start():
             self.ours.remove(re.search(r"to load Redis's data, move \S+/(\S+) away", self.ours.log())[1]).start()
 
@@ -207,6 +264,9 @@ class Operator:
             assert b" open" in self.ours.ask("SAVE")
         second.stop()
         self.random.choice([Volume.kill, Volume.stop])(self.ours)
+        self.start_with_own_data()
+
+    def start_with_own_data(self):
         if not self.ours.try_start():
             assert "to keep dht's data, move the files of Redis away" in self.ours.log()
             self.ours.remove(*REDIS_FILES).start()
@@ -216,9 +276,12 @@ class Operator:
         assert [key for key in ours | theirs if ours.get(key) != theirs.get(key)] == []
 
     def run(self):
-        steps = [self.save, self.stop, self.visit_redis, self.kill, self.kill_during_dump, self.save_without_room]
+        steps = [self.save, self.stop, self.visit_redis, self.kill, self.kill_during_dump, self.back_up_with_tools]
         steps += [self.copy, self.restore, self.restore_latest, self.second_dht, self.second_redis, self.download]
-        steps += [self.stop_without_intervals, self.change_owner, self.delete_redis_files]
+        steps += [self.stop_without_intervals, self.change_owner, self.delete_redis_files, self.replace_with_tool]
+        # Only tmpfs reports its free space exactly.
+        power_cuts = [self.cut_power, self.cut_power_after_save, self.cut_power_after_restore]
+        steps += power_cuts if self.device else [self.save_without_room]
         steps += self.random.choices(steps, k=4)
         self.random.shuffle(steps)
         for step in steps:
@@ -230,11 +293,23 @@ class Operator:
             self.ours.settle().remove("set-aside-*")
 
 
-@pytest.mark.root
+@contextlib.contextmanager
+def mounted(file_system):
+    """Yields the file system's name, its directory, and its device if it has one."""
+    if file_system == "tmpfs":
+        with memory_disk("256m") as place:
+            yield file_system, place, None
+    else:
+        with loop_disk(512, file_system) as (place, device):
+            yield file_system, place, device
+
+
+@pytest.mark.usefixtures("own_network")
 @pytest.mark.parametrize("appendonly", ["no", "yes"])
 @pytest.mark.parametrize("seed", selected_seeds(3))
 def test_dht_has_the_data_of_redis_after_every_step(tmp_path, appendonly, seed):
-    with memory_disk("256m") as disk, scope():
+    # Nine seeds cover every pair of a file system and an origin.
+    with mounted(["xfs", "btrfs", "tmpfs"][(seed + seed // 3) % 3]) as disk, scope():
         operator = Operator(f"{seed}{appendonly}", disk, tmp_path, appendonly)
         operator.begin(["released", "redis", "empty"][seed % 3])
         operator.run()

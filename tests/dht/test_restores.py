@@ -11,6 +11,7 @@ from support.redis_server import installed
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
+from dht.backup_tools import REPLACING_TOOLS, TOOLS, run_tool
 from dht.cluster.replicas import ask
 from dht.server import Server
 from dht.volumes import PLACEMENTS, Volume, next_second, next_tick
@@ -108,18 +109,81 @@ def loaded_file(volume):
 @pytest.mark.parametrize("settings", [[], APPENDONLY])
 @pytest.mark.parametrize("placement", PLACEMENTS)
 def test_the_latest_dump_is_restored_after_a_kill_again_and_again(tmp_path, settings, placement):
+    """Without a new time, dht cannot tell the operator from a tool. It keeps its log or refuses, and names the remedy."""
     for program in [installed(), DHT]:
         volume = Volume(tmp_path / os.path.basename(program), *settings).start(program).write("SET", "key", "good")
-        if program == DHT or not settings:
-            volume.save()
-        backup = shutil.copytree(volume.path, volume.path.with_suffix(".backup"))
-        for _ in range(2):
+        for turn in range(2):
+            if program == DHT or not settings:
+                volume.settle().save()
+            backup = shutil.copytree(volume.path, volume.path.with_suffix(f".{turn}"))
             volume.write("SET", "key", "spoiled").kill()
+            next_tick()
             for name in Volume(backup).redis_files():
                 PLACEMENTS[placement](backup / name, volume.path / name)
+            if program == DHT and placement == "mv":
+                assert "era-* away" in volume.refusal()
+                volume.remove("era-*")
+            elif program == DHT and placement == "cp -p":
+                assert value(volume) == b"spoiled" and "to load that instead, move era-* away" in volume.log()
+                volume.kill().remove("era-*", "appendonlydir")
+                shutil.copytree(backup, volume.path, ignore=shutil.ignore_patterns("era-*"), dirs_exist_ok=True)
             assert volume.start().ask("GET", "key") == b"good"
-        if program == DHT:
+        if program == DHT and placement in ("cp", "rm and cp"):
             assert "replaces the data" in volume.log() and "set aside" in volume.log()
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+@pytest.mark.parametrize("tool", TOOLS)
+def test_a_backup_tool_is_no_restore(tmp_path, settings, tool):
+    for program in [installed(), DHT]:
+        volume = Volume(tmp_path / os.path.basename(program), *settings).start(program)
+        volume.write("SET", "key", "saved").settle().save().write("SET", "key", "new").kill()
+        run_tool(TOOLS[tool], volume, volume.path.with_suffix(".backup"), volume.redis_files())
+        assert volume.start().ask("GET", "key") == (b"new" if settings or program == DHT else b"saved")
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+@pytest.mark.parametrize("script", [*REPLACING_TOOLS.values(), 'touch "$@"'], ids=[*REPLACING_TOOLS, "touch"])
+def test_no_job_is_a_restore_if_writes_follow_it(tmp_path, settings, script):
+    volume, _ = with_backup(tmp_path / "data", *settings)
+    run_tool(script, volume, tmp_path / "backup", volume.redis_files())
+    assert value(volume.write("SET", "key", "later").kill()) == b"later"
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+@pytest.mark.parametrize("tool", REPLACING_TOOLS)
+def test_the_operator_chooses_if_a_copy_has_replaced_a_file_that_lacks_writes(tmp_path, settings, tool):
+    volume, _ = with_backup(tmp_path / "data", *settings)
+    volume.kill()
+    next_tick()
+    run_tool(REPLACING_TOOLS[tool], volume, tmp_path / "first", volume.redis_files())
+    assert "may or may not be meant as a restore" in volume.refusal()
+    assert value(volume.remove("dump.rdb", "appendonlydir")) == b"new"
+    run_tool(REPLACING_TOOLS[tool], volume.stop(), tmp_path / "second", volume.redis_files())
+    assert value(volume) == b"new" and "replaces the data" not in volume.log()
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+@pytest.mark.parametrize("change", [4096, 1, 0, -1, -20, -(2**30)])
+def test_a_new_length_of_the_servers_own_file_is_no_restore(tmp_path, settings, change):
+    """A change of 0 frees the blocks behind the end of the file, as a power cut does on Btrfs."""
+    volume, _ = with_backup(tmp_path, *settings)
+    path = loaded_file(volume.kill())
+    before = path.stat()
+    os.truncate(path, max(before.st_size + change, 0))
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    if not volume.try_start():
+        assert change < 0 and "to keep" in volume.log()
+        volume.remove("dump.rdb", "appendonlydir").start()
+    assert volume.ask("GET", "key") == b"new"
+
+
+def test_touching_the_dump_of_a_stopped_server_restores_it(tmp_path):
+    volume, _ = with_backup(tmp_path / "data")
+    volume.kill()
+    next_tick()
+    volume.dump.touch()
+    assert value(volume) == b"saved"
 
 
 def relink(path):
@@ -224,6 +288,7 @@ def test_a_download_that_is_put_in_place_is_restored(tmp_path, place):
 def test_the_latest_dump_is_restored_into_a_copy_of_the_volume(tmp_path):
     volume, _ = with_backup(tmp_path / "data")
     copy = Volume(shutil.copytree(volume.kill().path, tmp_path / "copy"))
+    next_tick()
     shutil.copyfile(volume.dump, copy.dump)
     assert value(copy) == b"saved"
 

@@ -1,7 +1,7 @@
 //! Finds out whether another process has a file open.
 //!
 //! The kernel refuses a lease on such a file, even if that process runs in another container. Only the file's owner may ask for a lease,
-//! so `/proc` is searched too, which also reveals the process's ID.
+//! so root asks in the owner's name. `/proc` reveals the process's ID, but it may hide processes and so never proves that a file is unused.
 
 use crate::syscall::check;
 use std::fmt::{self, Display};
@@ -10,13 +10,13 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::thread;
 
 /// The command of `fcntl` that chooses the signal for a broken lease. The crate `libc` lacks it.
 const F_SETSIG: i32 = 10;
 
-/// The magic numbers of ext4, XFS, Btrfs, ZFS, F2FS, tmpfs and overlayfs. A network file system also refuses leases on unused files.
-const LOCAL_FILE_SYSTEMS: [u32; 7] =
-    [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0x0102_1994, 0x794c_7630];
+/// The magic numbers of NFS, CIFS and SMB2, which also refuse leases on unused files.
+const NETWORK_FILE_SYSTEMS: [u32; 3] = [0x6969, 0xff53_4d42, 0xfe53_4d42];
 
 /// The uses of a file that count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,16 +35,18 @@ pub struct FileHolder {
 }
 
 impl FileHolder {
-    /// Returns a process that uses the regular file at `path`, if one can be seen. The calling process must not have the file open.
-    #[must_use]
-    pub fn find(path: &Path, usage: FileUse) -> Option<Self> {
-        let path = &path.canonicalize().ok().filter(|path| path.is_file())?;
-        match try_lease(path, usage) {
-            Ok(()) => None,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                Some(Self { pid: find_pid(path, usage) })
-            }
-            Err(_) => find_pid(path, usage).map(|pid| Self { pid: Some(pid) }),
+    /// Returns a process of this machine that uses the regular file at `path`. The calling process must not have the file open.
+    ///
+    /// # Errors
+    /// Fails if no such process is visible, but the kernel does not confirm that there is none.
+    pub fn find(path: &Path, usage: FileUse) -> io::Result<Option<Self>> {
+        let Some(path) = path.canonicalize().ok().filter(|path| path.is_file()) else { return Ok(None) };
+        let Err(error) = try_lease(&path, usage) else { return Ok(None) };
+        let pid = find_pid(&path, usage);
+        if pid.is_some() || error.kind() == io::ErrorKind::WouldBlock {
+            Ok(Some(Self { pid }))
+        } else {
+            Err(error)
         }
     }
 }
@@ -58,16 +60,50 @@ impl Display for FileHolder {
     }
 }
 
-/// Takes a lease and releases it at once.
 fn try_lease(path: &Path, usage: FileUse) -> io::Result<()> {
     let file = File::open(path)?;
     // SAFETY: `statfs` consists of integers, for which zero is valid.
     let mut system: libc::statfs = unsafe { std::mem::zeroed() };
     // SAFETY: the descriptor is open, and `system` is writable.
     check(unsafe { libc::fstatfs(file.as_raw_fd(), &raw mut system) })?;
-    if !LOCAL_FILE_SYSTEMS.contains(&(system.f_type as u32)) {
-        return Err(io::ErrorKind::Unsupported.into());
-    }
+    let owner = file.metadata()?.uid();
+    let outcome = match take_lease(&file, usage) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            as_user(owner, || take_lease(&file, usage))
+        }
+        outcome => outcome,
+    };
+    outcome.map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock if !NETWORK_FILE_SYSTEMS.contains(&(system.f_type as u32)) => error,
+        io::ErrorKind::PermissionDenied => {
+            io::Error::other(format!("only the owner, user {owner}, may ask the kernel"))
+        }
+        _ => io::Error::other("the file system grants no lease"),
+    })
+}
+
+/// Runs `action` with this user ID for file access, if the process may change that ID, and otherwise with its own.
+///
+/// The ID belongs to a thread, and changing it clears the thread's parent-death signal, so `action` gets a thread of its own.
+fn as_user(user: u32, action: impl FnOnce() -> io::Result<()> + Send) -> io::Result<()> {
+    // SAFETY: this operation takes no arguments.
+    let dumpable = unsafe { libc::prctl(libc::PR_GET_DUMPABLE) };
+    let outcome = thread::scope(|scope| {
+        let thread = thread::Builder::new().spawn_scoped(scope, || {
+            // SAFETY: `setfsuid` has no preconditions.
+            unsafe { libc::setfsuid(user) };
+            action()
+        })?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+    // The change has also turned off core dumps for the whole process.
+    // SAFETY: this operation takes only an integer.
+    unsafe { libc::prctl(libc::PR_SET_DUMPABLE, dumpable as libc::c_ulong) };
+    outcome
+}
+
+/// Takes a lease and releases it at once.
+fn take_lease(file: &File, usage: FileUse) -> io::Result<()> {
     let lease = match usage {
         FileUse::Writing => libc::F_RDLCK,
         FileUse::Any => libc::F_WRLCK,

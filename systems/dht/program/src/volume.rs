@@ -4,8 +4,8 @@
 //!
 //! 1. **Files belong to one server.** dht neither starts from nor replaces files that another process is writing, and it does not open the
 //!    log of a server with other file names ([`ownership`]).
-//! 2. **A file that was put in place is a restore**, if it is the file that Redis would load ([`verdict`]). Apart from that, only the short
-//!    log of a [copy](copies) is ever replaced.
+//! 2. **Only a file with other contents, or one that was written after the log, is a restore**, and only if Redis would load it
+//!    ([`verdict`]). Apart from that, only the short log of a [copy](copies) is ever replaced.
 //! 3. **Whatever is replaced is [set aside](aside) and reported**, except for the server's own earlier dumps.
 //! 4. **If the server cannot tell which data are wanted, it refuses to start**, and names the remedies.
 //! 5. **`dump.rdb` is written when Redis would write it, and the append-only files are never silently old** ([`dump_files`], and

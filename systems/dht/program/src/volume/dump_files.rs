@@ -141,9 +141,6 @@ impl DumpFiles {
         }
         drop(self.change_record(|record| {
             record.begin_run(settings);
-            let restorable =
-                self.find(Kind::loaded(settings.is_append_only())).filter(|_| self.role.is_none());
-            restorable.iter().for_each(|file| record.strengthen_stamps(file));
             record.saved_log = None;
             record.was_append_only = settings.is_append_only();
             record.was_cluster_member = config.is_cluster_member();

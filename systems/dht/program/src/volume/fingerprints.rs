@@ -53,6 +53,16 @@ impl Fingerprints {
 
 pub(super) fn fingerprint(path: &Path) -> Option<String> {
     let length = path.metadata().ok().filter(|file| file.is_file() && file.len() > 0)?.len();
+    fingerprint_up_to(path, length)
+}
+
+/// Whether the file at `path` begins with the file that has the `known` fingerprint.
+pub(super) fn begins_with(path: &Path, known: &str) -> bool {
+    let length = known.split(' ').next().and_then(|length| length.parse().ok()).filter(|_| path.is_file());
+    length.and_then(|length| fingerprint_up_to(path, length)).is_some_and(|found| found == known)
+}
+
+fn fingerprint_up_to(path: &Path, length: u64) -> Option<String> {
     let file = File::open(path).ok()?;
     let count = length.min(END_BYTES);
     let mut ends = vec![0; 2 * count as usize];

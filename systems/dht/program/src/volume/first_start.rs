@@ -7,6 +7,7 @@ use super::fingerprints::{Comparison, Fingerprints};
 use super::header::{Header, Origin};
 use super::own_log::OwnLog;
 use super::record::Record;
+use super::stamp::changed_ns;
 use super::verdict::Reason;
 use crate::exchange::import::conversion::convert;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
@@ -15,7 +16,6 @@ use dht::{Config, ExitCause, Replication};
 use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -143,10 +143,8 @@ impl<'a> RedisFiles<'a> {
         let fingerprints = self.fingerprints(data);
         let never_restores = Reason::of_role(config, false).is_some();
         // This is the case with a file for `dht import`. Unlike the modification time, the change time of a restored backup is recent.
-        let has_run_since = |path: &Path| {
-            path.metadata()
-                .is_ok_and(|file| OwnLog(data).was_written_after((file.ctime(), file.ctime_nsec())))
-        };
+        let has_run_since =
+            |path: &Path| path.metadata().is_ok_and(|file| OwnLog(data).was_written_since(changed_ns(&file)));
         match fingerprints.compare(data) {
             Comparison::Unchanged => {}
             // A full disk must not prevent a restart. The next start tries again.

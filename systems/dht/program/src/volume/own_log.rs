@@ -1,10 +1,10 @@
 //! Looks at dht's own files, in the directories `era-…`, while no server runs.
 
+use super::stamp::unix_ns;
 use dht::dumps::MarkReader;
 use machine::{NodeId, Recovered};
 use reactor::LogError;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// The log in this data directory.
@@ -31,10 +31,10 @@ impl OwnLog<'_> {
         reactor::FirstSnapshot::is_used(self.0).unwrap_or(true)
     }
 
-    /// Whether dht was still writing after `time`, in seconds and nanoseconds. Watermarks do not count, because every exit writes them.
-    pub(super) fn was_written_after(self, time: (i64, i64)) -> bool {
+    /// Whether dht was still writing at this Unix time. Watermarks do not count, because every exit writes them.
+    pub(super) fn was_written_since(self, time_ns: u64) -> bool {
         let mut own = self.files().filter(|path| !is_watermark(path)).flat_map(fs::metadata);
-        own.any(|own| (own.mtime(), own.mtime_nsec()) > time)
+        own.any(|own| unix_ns(own.modified()) >= Some(time_ns))
     }
 
     /// Returns a checksum of the watermarks. It changes when any release that has watermarks writes to the log.

@@ -1,5 +1,6 @@
 //! Files belong to one server. That server is identified by the names of its files, because its port and host may change.
 
+use super::header::{Header, Origin};
 use super::record::{self, Kind, Record};
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use dht::Config;
@@ -99,9 +100,22 @@ pub(super) fn check_unused(
 }
 
 /// If another process has a part of `file` open, returns a sentence that names both.
+///
+/// A caller that asks for [`FileUse::Any`] is about to move the files. If Redis has written them, they count as open unless the kernel
+/// confirms the opposite.
 pub(super) fn describe_use(file: &RedisFile, usage: FileUse) -> Option<String> {
-    let describe =
-        |path: &Path| Some(format!("{} has {} open", FileHolder::find(path, usage)?, path.display()));
+    let describe = |path: &Path| {
+        match FileHolder::find(path, usage) {
+        Ok(holder) => holder.map(|holder| format!("{holder} has {} open", path.display())),
+        Err(error) => (usage == FileUse::Any && Header::of(file).origin == Origin::Other).then(|| {
+            format!(
+                "a running Redis may have {} open, and dht cannot find out ({error}): if Redis has stopped, move its append-only \
+                 files away while dht runs",
+                path.display()
+            )
+        }),
+    }
+    };
     // Reading a pipe in the place of a manifest would block.
     file.path().is_file().then(|| file.parts().ok())??.iter().find_map(|path| describe(path))
 }

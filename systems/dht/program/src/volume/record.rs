@@ -1,15 +1,17 @@
 //! The record of Redis's files whose data the log already has. Any other file has been restored, or written by Redis.
 
 use super::durable;
-use super::fingerprints::fingerprint;
+use super::fingerprints::begins_with;
 use super::own_log::OwnLog;
-use super::sighting::{SEPARATOR, Sighting, filled_parts, fingerprint_of, have_stamps, stamps_of};
+use super::sighting::{
+    SEPARATOR, Sighting, fingerprint_of, has_contents, is_replaced, later_write, stamps_of,
+};
 use super::stamp::Stamp;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use dht::dumps::LogMark;
 use serde::{Deserialize, Serialize};
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
@@ -40,7 +42,7 @@ pub(super) struct Record {
     pub(super) names: Option<String>,
     pub(super) was_append_only: bool,
     pub(super) was_cluster_member: bool,
-    /// The stamp of the record's own file. If it does not match, the whole volume has been copied.
+    /// The stamp of the record's own file. Whatever has changed its identity or its time has also changed those of Redis's files.
     stamp: Option<Stamp>,
 }
 
@@ -76,23 +78,27 @@ impl Record {
         let mut record = Self::default();
         record.set_mark(mark);
         record.begin_run(settings);
-        RedisFile::find(directory, settings).iter().for_each(|file| record.adopt(file));
+        for file in RedisFile::find(directory, settings) {
+            // Neither Redis nor `cp` need have synced the file, and after a power cut it would look like another one.
+            let parts = file.parts().unwrap_or_default();
+            let paths = parts.iter().map(PathBuf::as_path).chain([file.path()]).filter(|path| path.is_file());
+            paths.chain(file.path().parent()).for_each(|path| drop(durable::sync(path)));
+            record.adopt(&file);
+        }
         record
     }
 
     pub(super) fn read(directory: &Path) -> Option<Self> {
         let path = directory.join(NAME);
         let mut record: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
-        if let Some(stamp) = record.stamp.filter(|stamp| !stamp.matches(&path)) {
-            let has_times = path.metadata().is_ok_and(|file| stamp.has_time_of(&file));
-            let Self { rdb_sightings: rdb, append_only_sightings: append_only, download, .. } = &mut record;
-            let others = [&mut rdb.ignored, &mut append_only.ignored, download].into_iter().flatten();
-            for stamps in
-                others.map(|other| &mut other.stamps).chain([&mut rdb.known, &mut append_only.known])
-            {
-                stamps.retain(|_| has_times);
-                stamps.iter_mut().for_each(Stamp::keep_only_time);
-            }
+        let (own, found) = (record.stamp, path.metadata().ok()?);
+        let has_times = own.is_none_or(|own| own.has_time_of(&found));
+        let is_copy = own.is_some_and(|own| own.is_replaced_by(&found));
+        let Self { rdb_sightings: rdb, append_only_sightings: append_only, download, .. } = &mut record;
+        let others = [&mut rdb.ignored, &mut append_only.ignored, download].into_iter().flatten();
+        for stamps in others.map(|other| &mut other.stamps).chain([&mut rdb.known, &mut append_only.known]) {
+            stamps.retain(|_| has_times);
+            stamps.iter_mut().filter(|_| is_copy).for_each(|stamp| stamp.identity = None);
         }
         Some(record)
     }
@@ -128,44 +134,35 @@ impl Record {
 
     /// Whether the contents of `file` are known.
     pub(super) fn knows(&self, file: &RedisFile) -> bool {
-        self.entry(Kind::of(file)).0.contains(&fingerprint_of(file))
+        self.entry(Kind::of(file)).0.iter().any(|known| has_contents(file, known))
     }
 
     /// Whether the file at `path` is a part of the known append-only files.
     pub(super) fn knows_part(&self, path: &Path) -> bool {
-        let mut known = self.append_only.iter().flat_map(|parts| parts.split(SEPARATOR));
-        fingerprint(path).is_some_and(|found| known.any(|part| part == found))
+        self.append_only.iter().flat_map(|parts| parts.split(SEPARATOR)).any(|part| begins_with(path, part))
     }
 
     /// Whether `file` is known, and has not been put in place again.
     pub(super) fn is_unchanged(&self, file: &RedisFile) -> bool {
-        self.knows(file) && have_stamps(file, &self.entry(Kind::of(file)).1.known)
+        let stamps = self.stamps(Kind::of(file));
+        !is_replaced(file, stamps) && later_write(file, stamps).is_none() && self.knows(file)
+    }
+
+    pub(super) fn stamps(&self, kind: Kind) -> &[Stamp] {
+        &self.entry(kind).1.known
     }
 
     pub(super) fn has_ignored(&self, file: &RedisFile) -> bool {
         self.entry(Kind::of(file)).1.ignored.as_ref().is_some_and(|ignored| ignored.describes(file))
     }
 
-    /// Makes `file` the only known file of its kind. If it is unchanged, stamps with spare space remain.
+    /// Makes `file` the only known file of its kind.
     pub(super) fn adopt(&mut self, file: &RedisFile) {
-        let is_unchanged = self.is_unchanged(file);
         let (known, sightings) = self.entry_mut(Kind::of(file));
-        *known = vec![fingerprint_of(file)];
-        if !is_unchanged || !sightings.known.iter().any(|stamp| stamp.has_spare()) {
-            sightings.known = stamps_of(file);
-        }
-    }
-
-    /// Gives the stamps of an unchanged file spare space, so that they also reveal `cp -p`.
-    pub(super) fn strengthen_stamps(&mut self, file: &RedisFile) {
-        if self.is_unchanged(file) {
-            let known = &mut self.entry_mut(Kind::of(file)).1.known;
-            for (stamp, path) in
-                known.iter_mut().zip(filled_parts(file)).filter(|(stamp, _)| !stamp.has_spare())
-            {
-                *stamp = Stamp::with_spare(&path).unwrap_or(*stamp);
-            }
-        }
+        // A known fingerprint stays, because it leaves out the appended bytes, which a power cut may still take away.
+        let previous = known.drain(..).find(|known| has_contents(file, known));
+        known.push(previous.unwrap_or_else(|| fingerprint_of(file)));
+        sightings.known = stamps_of(file);
     }
 
     pub(super) fn ignore(&mut self, file: &RedisFile) {
@@ -180,20 +177,19 @@ impl Record {
 
     /// Adds a dump that is about to replace the file `old`, so that either may be found after a crash.
     pub(super) fn expect_dump(&mut self, kind: Kind, fingerprint: &str, old: Option<&RedisFile>) {
-        let old = old.map(fingerprint_of);
         let (known, sightings) = self.entry_mut(kind);
         // The fingerprints of failed attempts must not accumulate.
-        known.retain(|known| Some(known) == old.as_ref());
+        known.retain(|known| old.is_some_and(|old| has_contents(old, known)));
         known.push(fingerprint.to_owned());
         sightings.known.clear();
     }
 
     /// Makes a dump that is in place the only known file of its kind. From now on, the previous dump counts as a restore.
-    pub(super) fn confirm_dump(&mut self, kind: Kind, fingerprint: &str, stamp: Option<Stamp>) {
+    pub(super) fn confirm_dump(&mut self, kind: Kind, fingerprint: &str, file: Option<&RedisFile>) {
         self.download.take_if(|_| kind == Kind::Rdb);
         let (known, sightings) = self.entry_mut(kind);
         *known = vec![fingerprint.to_owned()];
-        *sightings = Sightings { known: stamp.into_iter().collect(), ignored: None };
+        *sightings = Sightings { known: file.map(stamps_of).unwrap_or_default(), ignored: None };
     }
 
     /// Returns false if the last dump is known to have all writes of the log.

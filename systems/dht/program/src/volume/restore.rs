@@ -10,7 +10,7 @@ use cli::process::logs::{self, Level};
 use reactor::ExitError;
 
 /// # Errors
-/// Status 5 if a restored file cannot be loaded, or if Redis and dht each have writes that the other lacks. Nothing is changed then.
+/// Status 5 if a restored file cannot be loaded, or if the operator must choose between a file and the log. Nothing is changed then.
 pub(super) fn load_if_restored(record: &mut Record, replacement: Replacement<'_>) -> Result<(), ExitError> {
     let Replacement { log, settings, config, .. } = replacement;
     let mut files = replacement.redis_files();
@@ -29,6 +29,13 @@ pub(super) fn load_if_restored(record: &mut Record, replacement: Replacement<'_>
             lacks_append_only_files,
         };
         let shown = file.path().display();
+        let refuse = |problem: String| {
+            Err(ExitError::unreadable(format!(
+                "{problem}: to load Redis's data, move {} away; to keep dht's data, move the files of Redis away ({})",
+                log.0.join("era-*").display(),
+                ownership::path_of(Kind::of(file), settings)
+            )))
+        };
         match situation.judge(file, || has_unsaved_writes(record, replacement)) {
             Verdict::Unchanged => record.adopt(file),
             Verdict::Ignore(reason) => {
@@ -37,12 +44,15 @@ pub(super) fn load_if_restored(record: &mut Record, replacement: Replacement<'_>
             }
             Verdict::Restore => *record = load(file, replacement)?,
             Verdict::Conflict => {
-                return Err(ExitError::unreadable(format!(
+                return refuse(format!(
                     "Redis and dht each have writes that the other lacks, because {shown} was written after dht had ended without a \
-                     current dump: to load Redis's data, move {} away; to keep dht's data, move the files of Redis away ({})",
-                    log.0.join("era-*").display(),
-                    ownership::path_of(Kind::of(file), settings)
-                )));
+                     current dump"
+                ));
+            }
+            Verdict::Unclear => {
+                return refuse(format!(
+                    "{shown} was replaced with a copy, which may or may not be meant as a restore, and the log has later writes"
+                ));
             }
         }
     }

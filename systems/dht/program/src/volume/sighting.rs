@@ -1,11 +1,10 @@
 //! Describes one of Redis's files as it was found, so that a later look can tell whether it is still the same file.
 
-use super::fingerprints::fingerprint;
+use super::fingerprints::{begins_with, fingerprint};
 use super::stamp::Stamp;
 use crate::exchange::import::redis_files::RedisFile;
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::fs::{self, Metadata};
 use std::path::PathBuf;
 
 /// Separates the fingerprints of the parts of append-only files.
@@ -15,22 +14,19 @@ pub(super) const SEPARATOR: &str = ", ";
 pub(super) struct Sighting {
     fingerprint: String,
     pub(super) stamps: Vec<Stamp>,
-    /// The file's change time, in seconds and nanoseconds. Unlike the modification time, it is also recent for a restored backup.
-    pub(super) changed: (i64, i64),
 }
 
 impl Sighting {
     pub(super) fn of(file: &RedisFile) -> Self {
-        let changed = file.path().metadata().map_or((0, 0), |file| (file.ctime(), file.ctime_nsec()));
-        Self { fingerprint: fingerprint_of(file), stamps: stamps_of(file), changed }
+        Self { fingerprint: fingerprint_of(file), stamps: stamps_of(file) }
     }
 
     pub(super) fn describes(&self, file: &RedisFile) -> bool {
-        self.fingerprint == fingerprint_of(file) && have_stamps(file, &self.stamps)
+        has_contents(file, &self.fingerprint) && later_write(file, &self.stamps).is_none()
     }
 }
 
-/// Empty parts are left out, so a base without increments has the fingerprint and the stamp of the same dump.
+/// Empty parts are left out, so a base without increments has the fingerprint of the same dump.
 pub(super) fn filled_parts(file: &RedisFile) -> Vec<PathBuf> {
     let mut parts = file.parts().unwrap_or_default();
     parts.retain(|path| !path.metadata().is_ok_and(|file| file.len() == 0));
@@ -42,11 +38,38 @@ pub(super) fn fingerprint_of(file: &RedisFile) -> String {
     filled_parts(file).iter().map(of_part).collect::<Vec<_>>().join(SEPARATOR)
 }
 
-pub(super) fn stamps_of(file: &RedisFile) -> Vec<Stamp> {
-    filled_parts(file).iter().flat_map(fs::metadata).map(|part| Stamp::of(&part, false)).collect()
+/// Whether `file` has the `known` fingerprint. The bytes that follow a dump in its file do not count, because dht appends its commands
+/// there without syncing them. Redis appends only to files of its own.
+pub(super) fn has_contents(file: &RedisFile, known: &str) -> bool {
+    let is_dump = |path: &PathBuf| file.is_snapshot() || path.extension().is_some_and(|kind| kind == "rdb");
+    known == fingerprint_of(file)
+        || matches!(&filled_parts(file)[..], [dump] if is_dump(dump) && begins_with(dump, known))
 }
 
-/// Every file matches an empty list.
-pub(super) fn have_stamps(file: &RedisFile, stamps: &[Stamp]) -> bool {
-    stamps.iter().zip(filled_parts(file)).all(|(stamp, path)| stamp.matches(&path))
+/// Returns the metadata of the parts, and then of the manifest if there is one.
+pub(super) fn metadata_of(file: &RedisFile) -> Vec<Metadata> {
+    let mut paths = file.parts().unwrap_or_default();
+    paths.extend(matches!(file, RedisFile::Manifest(_)).then(|| file.path().to_owned()));
+    paths.iter().map_while(|path| fs::metadata(path).ok()).collect()
+}
+
+pub(super) fn stamps_of(file: &RedisFile) -> Vec<Stamp> {
+    metadata_of(file).iter().map(Stamp::of).collect()
+}
+
+/// Whether the dump or the base is another file than the one that was stamped.
+pub(super) fn is_replaced(file: &RedisFile, stamps: &[Stamp]) -> bool {
+    stamps.first().zip(metadata_of(file).first()).is_some_and(|(stamp, found)| stamp.is_replaced_by(found))
+}
+
+/// If the dump has been written since it was stamped, or both the base and the manifest, returns the earlier time.
+///
+/// The servers write only one of those two: dht appends to the base, and Redis adds a part to the manifest when it starts.
+pub(super) fn later_write(file: &RedisFile, stamps: &[Stamp]) -> Option<u64> {
+    let found = metadata_of(file);
+    if found.len() != stamps.len() {
+        return None;
+    }
+    let write = |index: usize| stamps.get(index)?.later_write(found.get(index)?);
+    Some(write(0)?.min(write(found.len() - 1)?))
 }

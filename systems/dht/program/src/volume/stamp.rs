@@ -1,18 +1,15 @@
 //! Stamps reveal that a file was put in place again, even with the same contents.
 //!
-//! A stamp leaves out the change time and the device, because a new owner, mode, label, hard link or mount changes those.
+//! A stamp has only the file's identity and its modification time. A file system or a backup tool may change any other metadata, and may
+//! round that time.
 
-use rustix::fs::{FallocateFlags, fallocate};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::time::SystemTime;
 
-/// `cp -p` over an existing file keeps its inode and can restore its modification time, but it truncates the file first. That frees this
-/// spare space, which is reserved behind the end of the file.
-const SPARE_BYTES: u64 = 32 * 1024;
+const SECOND_NS: u64 = 1_000_000_000;
 
 /// The inode number and the birth time of a file, which no copy preserves.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -23,7 +20,7 @@ pub(super) struct Identity {
 
 impl Identity {
     pub(super) fn of(file: &Metadata) -> Self {
-        Self { inode: file.ino(), birth_ns: file.created().ok().and_then(unix_ns) }
+        Self { inode: file.ino(), birth_ns: unix_ns(file.created()) }
     }
 
     pub(super) fn matches(self, file: &Metadata) -> bool {
@@ -35,36 +32,37 @@ impl Identity {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Stamp {
-    identity: Option<Identity>,
+    /// The identity is unknown in a copy of the volume.
+    pub(super) identity: Option<Identity>,
     modified_ns: Option<u64>,
-    has_spare: bool,
 }
 
 impl Stamp {
-    /// `is_reserved` is the result of [`reserve_spare`]. Any other spare space is ignored, because a file system may free it by itself.
-    pub(super) fn of(file: &Metadata, is_reserved: bool) -> Self {
-        Self {
-            identity: Some(Identity::of(file)),
-            modified_ns: modified_ns(file),
-            has_spare: is_reserved && has_spare(file),
-        }
+    pub(super) fn of(file: &Metadata) -> Self {
+        Self { identity: Some(Identity::of(file)), modified_ns: unix_ns(file.modified()) }
     }
 
-    /// Reserves spare space in a file that dht has not written, if it may, and returns the stamp. The modification time is kept.
-    pub(super) fn with_spare(path: &Path) -> io::Result<Self> {
-        let modified = path.metadata()?.modified()?;
-        let file = File::options().write(true).open(path).ok().filter(reserve_spare);
-        let is_reserved = file.map(|file| drop(file.set_modified(modified))).is_some();
-        Ok(Self::of(&path.metadata()?, is_reserved))
+    pub(super) fn is_replaced_by(self, file: &Metadata) -> bool {
+        self.identity.is_some_and(|identity| !identity.matches(file))
     }
 
-    /// Leaves only what `cp -a` preserves.
-    pub(super) fn keep_only_time(&mut self) {
-        (self.identity, self.has_spare) = (None, false);
+    pub(super) fn was_born_before(self, other: &Metadata) -> bool {
+        self.identity
+            .and_then(|identity| identity.birth_ns)
+            .is_some_and(|own| Some(own) < unix_ns(other.created()))
     }
 
-    pub(super) fn has_spare(self) -> bool {
-        self.has_spare
+    /// Whether `file` still has the stamp's time. Tools round a time to microseconds, to seconds, or to even seconds.
+    pub(super) fn has_time_of(self, file: &Metadata) -> bool {
+        self.modified_ns.zip(unix_ns(file.modified())).is_some_and(|(stored, found)| {
+            let precision = if found.is_multiple_of(SECOND_NS) { 2 * SECOND_NS } else { SECOND_NS / 1000 };
+            stored.abs_diff(found) < precision
+        })
+    }
+
+    /// Returns the modification time of `file` if the file has been written since the stamp was taken.
+    pub(super) fn later_write(self, file: &Metadata) -> Option<u64> {
+        unix_ns(file.modified()).filter(|found| Some(*found) > self.modified_ns && !self.has_time_of(file))
     }
 
     /// Writes a file whose contents include its own stamp.
@@ -72,41 +70,19 @@ impl Stamp {
         file: &mut File,
         write: impl FnOnce(&mut File, Self) -> io::Result<()>,
     ) -> io::Result<()> {
-        let is_reserved = reserve_spare(file);
         let empty = file.metadata()?;
-        write(file, Self::of(&empty, is_reserved))?;
+        write(file, Self::of(&empty))?;
         // Where this fails, the file looks like a copy.
         drop(empty.modified().and_then(|time| file.set_modified(time)));
         Ok(())
     }
-
-    pub(super) fn matches(self, path: &Path) -> bool {
-        path.metadata().is_ok_and(|file| {
-            self.identity.is_none_or(|identity| identity.matches(&file))
-                && self.has_time_of(&file)
-                && (!self.has_spare || has_spare(&file))
-        })
-    }
-
-    pub(super) fn has_time_of(self, file: &Metadata) -> bool {
-        self.modified_ns == modified_ns(file)
-    }
 }
 
-/// Returns whether the space could be reserved.
-pub(super) fn reserve_spare(file: &File) -> bool {
-    file.metadata()
-        .is_ok_and(|found| fallocate(file, FallocateFlags::KEEP_SIZE, found.len(), SPARE_BYTES).is_ok())
+/// Returns the change time, which is never earlier than the file's arrival in its place.
+pub(super) fn changed_ns(file: &Metadata) -> u64 {
+    (file.ctime() as u64).saturating_mul(SECOND_NS).saturating_add(file.ctime_nsec() as u64)
 }
 
-fn has_spare(file: &Metadata) -> bool {
-    file.blocks() * 512 >= file.len() + SPARE_BYTES / 2
-}
-
-fn modified_ns(file: &Metadata) -> Option<u64> {
-    file.modified().ok().and_then(unix_ns)
-}
-
-fn unix_ns(time: SystemTime) -> Option<u64> {
-    Some(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos() as u64)
+pub(super) fn unix_ns(time: io::Result<SystemTime>) -> Option<u64> {
+    Some(time.ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos() as u64)
 }

@@ -1,12 +1,17 @@
 //! Decides what one of Redis's files means for the log beside it. This module changes nothing.
+//!
+//! A restore drops acknowledged writes, so it needs evidence that no file system or backup tool produces by itself: other contents, a
+//! write to the file after the last write to the log, or a new directory of append-only files.
 
 use super::header::{Header, Origin};
 use super::own_log::OwnLog;
 use super::record::{Kind, Record};
-use super::sighting::{Sighting, filled_parts};
+use super::sighting::{filled_parts, is_replaced, later_write, metadata_of};
+use super::stamp::changed_ns;
 use crate::exchange::import::redis_files::RedisFile;
 use dht::Config;
 use std::fmt::{self, Display};
+use std::os::unix::fs::MetadataExt as _;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -18,6 +23,8 @@ pub(super) enum Verdict {
     Restore,
     /// Redis and dht each have writes that the other lacks, so the operator must choose.
     Conflict,
+    /// A copy has replaced the file, and either a tool or the operator may have done that. The operator must choose.
+    Unclear,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,16 +84,48 @@ pub(super) struct Situation<'a> {
 impl Situation<'_> {
     /// `has_unsaved_writes` returns whether the log has writes that the last dump lacks. It may have to read the whole log.
     pub(super) fn judge(self, file: &RedisFile, has_unsaved_writes: impl FnOnce() -> bool) -> Verdict {
-        if self.record.is_unchanged(file) {
-            Verdict::Unchanged
-        } else if let Some(reason) = self.reason_to_ignore(file) {
-            Verdict::Ignore(reason)
-        } else if self.may_have_new_writes(file)
-            && (self.record.is_outdated(Kind::of(file)) || has_unsaved_writes())
-        {
+        let verdict = if self.record.knows(file) {
+            self.judge_by_stamps(file)
+        } else if self.may_have_new_writes(file) {
             Verdict::Conflict
         } else {
             Verdict::Restore
+        };
+        if verdict != Verdict::Unchanged
+            && let Some(reason) = self.reason_to_ignore(file)
+        {
+            return Verdict::Ignore(reason);
+        }
+        let is_in_doubt = matches!(verdict, Verdict::Conflict | Verdict::Unclear);
+        let loses_nothing = is_in_doubt && !self.record.is_outdated(Kind::of(file)) && !has_unsaved_writes();
+        match verdict {
+            Verdict::Conflict if loses_nothing => Verdict::Restore,
+            Verdict::Unclear if loses_nothing => Verdict::Unchanged,
+            _ => verdict,
+        }
+    }
+
+    /// Judges a file with known contents.
+    fn judge_by_stamps(self, file: &RedisFile) -> Verdict {
+        let stamps = self.record.stamps(Kind::of(file));
+        let is_after_log = |time_ns| !self.log.was_written_since(time_ns);
+        let is_rewritten = later_write(file, stamps).is_some_and(is_after_log);
+        if !is_replaced(file, stamps) {
+            return if is_rewritten { Verdict::Restore } else { Verdict::Unchanged };
+        }
+        // Deduplication replaces a file with a hard link to its backup, which has a later time.
+        let is_link = metadata_of(file).iter().any(|part| part.nlink() > 1);
+        let directory = file.path().parent().filter(|_| matches!(file, RedisFile::Manifest(_)));
+        let Ok(arrival) = directory.unwrap_or(file.path()).metadata() else { return Verdict::Unchanged };
+        // `cp -a` keeps the times of the append-only files, but their new directory is younger than the base that was in the old one.
+        let is_new_directory =
+            directory.is_some() && stamps.first().is_some_and(|base| base.was_born_before(&arrival));
+        if (is_rewritten && !is_link) || is_new_directory {
+            Verdict::Restore
+        } else if is_after_log(changed_ns(&arrival)) {
+            Verdict::Unclear
+        } else {
+            Verdict::Unchanged
         }
     }
 
@@ -104,20 +143,17 @@ impl Situation<'_> {
     /// A backup job may run `redis-cli --rdb dump.rdb` in the data directory.
     fn is_download_of_last_run(self, file: &RedisFile) -> bool {
         let header = Header::of(file);
-        let arrival = || match self.record.download.as_ref().filter(|download| download.describes(file)) {
-            Some(download) => download.changed,
-            None => Sighting::of(file).changed,
-        };
         header.origin == Origin::Download
             && header.second >= Some(self.record.second)
-            && self.log.was_written_after(arrival())
+            && (self.record.download.as_ref().is_some_and(|download| download.describes(file))
+                || file.path().metadata().is_ok_and(|file| self.log.was_written_since(changed_ns(&file))))
     }
 
     /// Whether a Redis that ran after dht may have written the file. Otherwise it is an earlier backup, which the operator wants back.
     fn may_have_new_writes(self, file: &RedisFile) -> bool {
         let Header { origin, second } = Header::of(file);
         let is_recent = |second: u64| second >= self.record.second;
-        if self.record.knows(file) || origin != Origin::Other {
+        if origin != Origin::Other {
             return false;
         }
         if second.is_some() || file.is_snapshot() {

@@ -195,10 +195,10 @@ impl Dump {
         self.copies().for_each(|file| owner.give(&file.path));
         let had_aside = files.aside.path.exists();
         let (has_rdb, has_base) = (self.rdb.is_some(), self.base.is_some());
-        let mut stamps = Vec::new();
+        let kinds = self.kinds();
+        // The files are closed before they are stamped, because some network file systems set the modification time then.
         if let Some(base) = self.base.take() {
-            let path = files.append_only.publish(&base.path, has_own_base, owner, &files.aside)?;
-            stamps.push((Kind::AppendOnly, base.into_stamp(&path)));
+            files.append_only.publish(&base.path, has_own_base, owner, &files.aside)?;
         }
         if let Some(rdb) = self.rdb.take() {
             let path = files.rdb_path();
@@ -206,7 +206,6 @@ impl Dump {
                 files.aside.keep(&path)?;
             }
             fs::rename(&rdb.path, &path)?;
-            stamps.push((Kind::Rdb, rdb.into_stamp(&path)));
         }
         durable::sync(&files.directory)?;
         if !had_aside && files.aside.path.exists() {
@@ -220,7 +219,7 @@ impl Dump {
         }
         // If this record is lost, the next start corrects it.
         drop(files.change_record(|record| {
-            stamps.into_iter().for_each(|(kind, stamp)| record.confirm_dump(kind, fingerprint, stamp));
+            kinds.for_each(|kind| record.confirm_dump(kind, fingerprint, files.find(kind).as_ref()));
             record.is_rdb_outdated = !has_rdb && record.has(Kind::Rdb);
             // Append-only files that are left for the next start to load must not look outdated.
             if has_base || !plan.is_append_only || plan.follows_primary {

@@ -1,6 +1,5 @@
 //! A dump under its temporary name.
 
-use crate::volume::stamp::{self, Stamp};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -15,7 +14,6 @@ pub(super) struct Temporary {
     pub(super) path: PathBuf,
     file: File,
     unsynced: usize,
-    has_spare: bool,
 }
 
 impl Temporary {
@@ -38,7 +36,7 @@ impl Temporary {
         if model.is_file() {
             drop(model.metadata().and_then(|model| file.set_permissions(model.permissions())));
         }
-        Ok(Self { path, file, unsynced: 0, has_spare: false })
+        Ok(Self { path, file, unsynced: 0 })
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -53,16 +51,7 @@ impl Temporary {
 
     /// Makes the complete file durable.
     pub(super) fn finish(&mut self) -> io::Result<()> {
-        self.has_spare = stamp::reserve_spare(&self.file);
         self.sync()
-    }
-
-    /// Returns the stamp of the file, which has been renamed to `path`.
-    pub(super) fn into_stamp(self, path: &Path) -> Option<Stamp> {
-        let has_spare = self.has_spare;
-        // Some network file systems set the modification time when the file is closed.
-        drop(self);
-        path.metadata().ok().map(|file| Stamp::of(&file, has_spare))
     }
 
     fn sync(&mut self) -> io::Result<()> {
