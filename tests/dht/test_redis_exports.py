@@ -19,8 +19,7 @@ from dht.server import Server
 FUTURE_MS = 33_333_333_333_333
 DATABASES = [0, 3]
 LARGE = 3000
-# The lengths at which an encoding of the RDB format or of a listpack changes. 16,378 is left out, because Redis 7 and
-# Redis 8 cannot read each other's streams with a value of that length.
+# The lengths at which an encoding of the RDB format or of a listpack changes. test_dump_lengths.py has more of them.
 LENGTHS = [0, 63, 64, 125, 126, 4095, 4096, 16_377, 16_379, 16_383, 16_384, 70_000]
 NUMBERS = [0, 127, 128, -1, 4095, 4096, -4096, -4097, 2**31, -(2**31) - 1, 2**62, -(2**63), "007"]
 SCORES = ["inf", "-inf", "1e300", "5e-324", "0.1", "-2.5", "9007199254740993", "0"]

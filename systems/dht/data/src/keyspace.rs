@@ -293,12 +293,16 @@ impl<'a> Keyspace<'a> {
     /// Removes all keys of one database.
     pub fn flush(&mut self, database: u8) {
         self.stores[0].moving.flushed_at = Some(self.now);
+        let count: usize = self.visible_stores().map(|store| store.databases.table(database).len()).sum();
+        if count == 0 {
+            return;
+        }
+        let is_reached = |slot: &Slot| self.visible_stores().any(|store| store.slots.contains(*slot));
+        let slots = &effect::bitmap(Slot::all().filter(is_reached));
+        self.journal.record_for_all(count, &Effect::Flush { database, slots });
+        self.journal.counters.flushed += count as u64;
         let reached = self.stores.iter_mut().filter(|store| self.port.is_none_or(|port| port == store.id));
         for store in reached.filter(|store| !store.databases.table(database).is_empty()) {
-            let count = store.databases.table(database).len();
-            self.journal
-                .record_for_all(count, &Effect::Flush { database, slots: &effect::bitmap(&store.slots) });
-            self.journal.counters.flushed += count as u64;
             store.flush(database);
             store.waiters.signal_all(database, &mut self.journal.ready);
         }

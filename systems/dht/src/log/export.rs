@@ -5,7 +5,6 @@
 pub(crate) mod rebuild;
 mod salvage;
 mod shards;
-mod stream_requests;
 
 use crate::log::flushes::Flushes;
 use crate::log::loader::Loader;
@@ -13,6 +12,7 @@ use crate::log::recovery::Recovery;
 use crate::log::replicated::Placement;
 use core::fmt::NumBuffer;
 use dht_data::keyspace::databases::visit_slot;
+pub use dht_data::keyspace::effect::translation::StreamRequests;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
 use dht_data::rdb::write::file::{FileWriter, version_for};
@@ -21,7 +21,6 @@ use dht_data::values::ValueRef;
 use machine::{Recovered, Seed, WallTime};
 pub(super) use rebuild::rebuild;
 use state::{Entry, Slot};
-pub use stream_requests::StreamRequests;
 use wire::resp::Limits;
 use wire::resp::{Reader, Replies, ReplyLimits, write_request};
 

@@ -24,7 +24,7 @@ pub(crate) struct Flushes {
 }
 
 impl Flushes {
-    /// Like [`apply`], until the chosen flush. A command logs one effect for each database and store, so adjacent ones form one flush.
+    /// Like [`apply`], until the chosen flush. A command logs at least one effect for each database, so adjacent ones form one flush.
     pub(super) fn apply(&mut self, mut effects: &[u8], stores: &mut Stores) -> Option<()> {
         while !effects.is_empty() && !self.has_stopped {
             let (run, databases) = take_run(&mut effects)?;

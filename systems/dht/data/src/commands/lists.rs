@@ -7,6 +7,7 @@ use crate::commands::pops::{self, MultiPop};
 use crate::commands::row::*;
 use crate::config::keyspace_events::Class;
 use crate::keyspace::Keyspace;
+use crate::keyspace::effect::Pivot;
 use crate::keyspace::lists::ListEditor;
 use crate::keyspace::waiters::Condition;
 use crate::protocol::continuation::Output;
@@ -283,12 +284,14 @@ fn lset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
 }
 
 fn linsert(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let offset = args.choice(2, &[("BEFORE", 0), ("AFTER", 1)]).ok_or(Error::SYNTAX)?;
+    let side = args.choice(2, &[("BEFORE", Front), ("AFTER", Back)]).ok_or(Error::SYNTAX)?;
     keyspace.edit_list(args.key(1, keyspace), |list| {
         let wanted = Element::new(args.at(3));
         let pivot = ListRef::Chunked(list.list()).iter().position(|element| element.equals(wanted));
         match pivot {
-            Some(pivot) => list.insert(pivot + offset, args.at(4)),
+            Some(pivot) => {
+                list.insert(pivot + usize::from(side == Back), args.at(4), Some(Pivot(side, args.at(3))))
+            }
             None if list.len() > 0 => return reply.integer(-1),
             None => {}
         }

@@ -20,8 +20,11 @@ use rkyv::{Archive, Deserialize, Serialize};
 use wire::parse_bytes;
 use wire::redis_settings::{self, HARMLESS, find_harmless};
 
-/// The value of this harmless setting is ignored, but a change can [announce a backup](ConfigChange::announces_backup) of one node.
-pub(super) const REWRITE_PERCENTAGE: &str = "auto-aof-rewrite-percentage";
+/// This setting is stored with the harmless ones, but it decides when the append-only files are rewritten. A change can also
+/// [announce a backup](ConfigChange::announces_backup) of one node.
+pub const REWRITE_PERCENTAGE: &str = "auto-aof-rewrite-percentage";
+/// The other setting that decides when the append-only files are rewritten.
+pub const REWRITE_MIN_SIZE: &str = "auto-aof-rewrite-min-size";
 
 /// A value that CONFIG SET changes on every core. A replicated node keeps the changes that [stay with it](Self::stays_with_node) across
 /// a restart in place, which may start a newer release, so the order of the variants must not change.
@@ -252,7 +255,7 @@ pub fn parse_changes(
 pub fn without_effect(words: &[&[u8]]) -> impl Iterator<Item = String> {
     let names = words.iter().step_by(2).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase());
     names
-        .filter(|name| name != REWRITE_PERCENTAGE)
+        .filter(|name| name != REWRITE_PERCENTAGE && name != REWRITE_MIN_SIZE)
         .filter(|name| find_harmless(name).is_some() || encoding_parameters::has_no_effect(name))
 }
 

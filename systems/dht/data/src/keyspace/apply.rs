@@ -246,8 +246,8 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::SetElement(index, element) => {
             return keyspace.edit_list(key, |list| list.set(index as usize, element)).ok()?.then_some(());
         }
-        Effect::InsertElement(index, element) => {
-            keyspace.edit_list(key, |list| list.insert(index as usize, element)).ok()?;
+        Effect::InsertElement { index, element, pivot } => {
+            keyspace.edit_list(key, |list| list.insert(index as usize, element, pivot)).ok()?;
         }
         Effect::RemoveEqual(end, count, element) => {
             keyspace.edit_list(key, |list| list.remove_equal(end, count as usize, element)).ok()?;

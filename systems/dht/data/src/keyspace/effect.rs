@@ -2,6 +2,9 @@
 //!
 //! An effect describes a result and not a command, so applying it does not depend on the time or on random numbers. Its encoding is
 //! one byte for its kind, followed by its fields.
+//!
+//! A few effects have a *hint*, which only their [translation] into Redis's commands needs. Version 0.1.6 logs no hints and must be able to
+//! skip them, so a hint is encoded as a preceding effect that changes nothing.
 
 pub mod buffers;
 mod encoding;
@@ -10,6 +13,7 @@ pub mod parts;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub mod streams;
+pub mod translation;
 pub mod users;
 mod whole_values;
 
@@ -24,7 +28,7 @@ use machine::WallTime;
 use scripting::Library;
 use sets::SetEffect;
 use sorted_sets::SortedSetEffect;
-use state::{Slot, SlotSet};
+use state::Slot;
 use streams::StreamEffect;
 
 /// The size in bytes of a bitmap with one bit for each slot.
@@ -63,6 +67,10 @@ impl Move<'_> {
     }
 }
 
+/// The place of a new element in a list, as LINSERT names it: on this side of the first element that has these bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pivot<'a>(pub(crate) End, pub(crate) &'a [u8]);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect<'a> {
     /// Selects the key that the following effects change. The slot lets recovery skip other cores' keys without hashing them.
@@ -93,7 +101,12 @@ pub enum Effect<'a> {
     /// Removes this many elements from one end of the list.
     Trim(End, u64),
     SetElement(u64, &'a [u8]),
-    InsertElement(u64, &'a [u8]),
+    InsertElement {
+        index: u64,
+        element: &'a [u8],
+        /// A hint, which is encoded as the removal of no elements.
+        pivot: Option<Pivot<'a>>,
+    },
     /// Removes this many elements that equal the given bytes, searching from the given end of the list.
     RemoveEqual(End, u64, &'a [u8]),
     /// Marks an element that was popped from the given end of a job queue as pending, which means that its client may not have received it
@@ -188,7 +201,7 @@ impl<'a> Effect<'a> {
             Self::Key { slot, .. } => Scope::NewKey(slot),
             Self::Delete | Self::Expiry(_) | Self::Set { .. } | Self::Patch { .. } => Scope::Key,
             Self::SetField(_) | Self::RemoveField(_) | Self::FieldExpiry { .. } => Scope::Key,
-            Self::Push(..) | Self::Trim(..) | Self::SetElement(..) | Self::InsertElement(..) => Scope::Key,
+            Self::Push(..) | Self::Trim(..) | Self::SetElement(..) | Self::InsertElement { .. } => Scope::Key,
             Self::RemoveEqual(..) | Self::AddPendingJob(..) | Self::RemovePendingJob(_) => Scope::Key,
             Self::OnSet(_) | Self::OnSortedSet(_) | Self::OnStream(_) => Scope::Key,
             Self::Move(moved) => Scope::TwoKeys(moved.slots()),
@@ -226,7 +239,12 @@ impl<'a> Effect<'a> {
             Self::Push(end, element) => write(&[PUSH, end as u8], &[], &[element], into),
             Self::Trim(end, count) => write(&[TRIM, end as u8], &[count], &[], into),
             Self::SetElement(index, element) => write(&[SET_ELEMENT], &[index], &[element], into),
-            Self::InsertElement(index, element) => write(&[INSERT_ELEMENT], &[index], &[element], into),
+            Self::InsertElement { index, element, pivot } => {
+                if let Some(Pivot(side, pivot)) = pivot {
+                    write(&[REMOVE_EQUAL, side as u8], &[0], &[pivot], into);
+                }
+                write(&[INSERT_ELEMENT], &[index], &[element], into)
+            }
             Self::RemoveEqual(end, count, element) => {
                 write(&[REMOVE_EQUAL, end as u8], &[count], &[element], into)
             }
@@ -288,8 +306,14 @@ impl<'a> Effect<'a> {
             PUSH => Self::Push(reader.end()?, reader.bytes()?),
             TRIM => Self::Trim(reader.end()?, reader.number()?),
             SET_ELEMENT => Self::SetElement(reader.number()?, reader.bytes()?),
-            INSERT_ELEMENT => Self::InsertElement(reader.number()?, reader.bytes()?),
-            REMOVE_EQUAL => Self::RemoveEqual(reader.end()?, reader.number()?, reader.bytes()?),
+            INSERT_ELEMENT => Self::read_insertion(None, &mut reader)?,
+            REMOVE_EQUAL => match (reader.end()?, reader.number()?, reader.bytes()?) {
+                (end, count @ 1.., element) => Self::RemoveEqual(end, count, element),
+                (side, 0, pivot) => {
+                    reader.byte().filter(|kind| *kind == INSERT_ELEMENT)?;
+                    Self::read_insertion(Some(Pivot(side, pivot)), &mut reader)?
+                }
+            },
             ADD_PENDING_JOB => {
                 let end = reader.end()?;
                 Self::AddPendingJob(Consumer::read(&mut reader)?, end, reader.bytes()?)
@@ -326,6 +350,10 @@ impl<'a> Effect<'a> {
         *bytes = reader.0;
         Some(effect)
     }
+
+    fn read_insertion(pivot: Option<Pivot<'a>>, reader: &mut Reader<'a>) -> Option<Self> {
+        Some(Self::InsertElement { index: reader.number()?, element: reader.bytes()?, pivot })
+    }
 }
 
 /// Writes the effect that adds a function library.
@@ -333,9 +361,9 @@ pub fn write_library(library: &Library, into: &mut Vec<u8>) {
     Effect::AddLibrary(&libraries::encode(library)).write(into);
 }
 
-pub(crate) fn bitmap(slots: &SlotSet) -> [u8; BITMAP_BYTES] {
+pub(crate) fn bitmap(slots: impl IntoIterator<Item = Slot>) -> [u8; BITMAP_BYTES] {
     let mut bits = [0; BITMAP_BYTES];
-    for slot in Slot::all().filter(|slot| slots.contains(*slot)) {
+    for slot in slots {
         bits[slot.index() / 8] |= 1 << (slot.index() % 8);
     }
     bits
@@ -353,9 +381,10 @@ mod tests {
     #[test]
     fn every_effect_is_read_as_written_and_a_truncated_one_is_invalid() {
         let expiry = Some(WallTime::from_micros(u64::MAX - 1));
-        let slots = bitmap(&[0, 9, 16_383].into_iter().filter_map(Slot::new).collect());
+        let slots = bitmap([0, 9, 16_383].into_iter().filter_map(Slot::new));
         assert!(slots_of(&slots).map(Slot::number).eq([0, 9, 16_383]));
         let moved = Move { from_database: 1, to_database: 2, keeps_source: false, from: b"old", to: b"new" };
+        let position = Default::default();
         let effects = [
             Effect::Key { database: 15, slot: Slot::of(b"key"), name: b"key" },
             Effect::Delete,
@@ -368,7 +397,12 @@ mod tests {
             Effect::Push(End::Back, b"element"),
             Effect::Trim(End::Front, 200),
             Effect::SetElement(1, b"element"),
-            Effect::InsertElement(2, b"element"),
+            Effect::InsertElement { index: 2, element: b"element", pivot: None },
+            Effect::InsertElement { index: 2, element: b"element", pivot: Some(Pivot(End::Back, b"pivot")) },
+            Effect::OnStream(StreamEffect::Trim { count: 3, remaining: None }),
+            Effect::OnStream(StreamEffect::Trim { count: 3, remaining: Some(300) }),
+            Effect::OnStream(StreamEffect::Group { group: b"", position, is_new: None }),
+            Effect::OnStream(StreamEffect::Group { group: b"group", position, is_new: Some(false) }),
             Effect::RemoveEqual(End::Back, 3, b"element"),
             Effect::AddPendingJob(Consumer { term: 2, client: u64::MAX }, End::Back, b"element"),
             Effect::RemovePendingJob(Consumer { term: 2, client: 7 }),

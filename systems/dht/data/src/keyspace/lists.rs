@@ -3,7 +3,7 @@
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
-use crate::keyspace::effect::Effect;
+use crate::keyspace::effect::{Effect, Pivot};
 use crate::keyspace::saved_keys::short_copy;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
@@ -71,9 +71,9 @@ impl ListEditor<'_, '_> {
     }
 
     /// Inserts an element at `index`. If the index is out of range, the element is appended.
-    pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
+    pub(crate) fn insert(&mut self, index: usize, element: &[u8], pivot: Option<Pivot<'_>>) {
         let index = index.min(self.len());
-        self.journal.record(&Effect::InsertElement(index as u64, element));
+        self.journal.record(&Effect::InsertElement { index: index as u64, element, pivot });
         self.journal.save_copy(self.list);
         self.list.insert(index, element);
     }

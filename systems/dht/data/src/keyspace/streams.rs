@@ -36,6 +36,11 @@ impl StreamEditor<'_, '_> {
         self.stream
     }
 
+    /// Logs that the following effects create the stream, which must be new. They are then translated together.
+    pub(crate) fn begin_whole_value(&mut self) {
+        self.journal.record(&Effect::Delete);
+    }
+
     /// Appends an entry whose `words` are alternating field names and values. Its ID must be greater than the last ID.
     #[inline]
     pub(crate) fn add(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
@@ -46,7 +51,8 @@ impl StreamEditor<'_, '_> {
     /// Removes the `count` oldest entries.
     pub(crate) fn trim(&mut self, count: usize) -> Option<()> {
         self.stream.trim(count)?;
-        if count > 0 { self.record(StreamEffect::Trim(count as u64)) } else { Some(()) }
+        let remaining = Some(self.stream.len() as u64);
+        if count > 0 { self.record(StreamEffect::Trim { count: count as u64, remaining }) } else { Some(()) }
     }
 
     pub(crate) fn delete(&mut self, id: Id) -> Option<()> {
@@ -62,8 +68,8 @@ impl StreamEditor<'_, '_> {
 
     /// Sets the position of a group, which is created if it does not exist.
     pub(crate) fn set_group(&mut self, group: &[u8], position: Position) {
-        self.stream.set_group(group, position);
-        self.record(StreamEffect::Group { group, position });
+        let is_new = Some(self.stream.set_group(group, position));
+        self.record(StreamEffect::Group { group, position, is_new });
     }
 
     pub(crate) fn remove_group(&mut self, group: &[u8]) -> Option<()> {
@@ -152,7 +158,7 @@ impl StreamEditor<'_, '_> {
     #[inline]
     fn record(&mut self, effect: StreamEffect<'_>) -> Option<()> {
         match effect {
-            StreamEffect::Add { .. } | StreamEffect::Trim(_) | StreamEffect::Delete(_) => {
+            StreamEffect::Add { .. } | StreamEffect::Trim { .. } | StreamEffect::Delete(_) => {
                 self.journal.record(&Effect::OnStream(effect))
             }
             _ => self.journal.record_unwatched(&Effect::OnStream(effect)),
@@ -163,10 +169,10 @@ impl StreamEditor<'_, '_> {
     fn apply(&mut self, effect: StreamEffect<'_>) -> Option<()> {
         match effect {
             StreamEffect::Add { id, words } => self.add(id, &words.items())?,
-            StreamEffect::Trim(count) => self.trim(count.try_into().ok()?)?,
+            StreamEffect::Trim { count, .. } => self.trim(count.try_into().ok()?)?,
             StreamEffect::Delete(id) => self.delete(id)?,
             StreamEffect::Counters(counters) => self.set_counters(counters)?,
-            StreamEffect::Group { group, position } => self.set_group(group, position),
+            StreamEffect::Group { group, position, .. } => self.set_group(group, position),
             StreamEffect::RemoveGroup(group) => self.remove_group(group)?,
             StreamEffect::Consumer { group, consumer, activity } => {
                 self.set_consumer(group, consumer, activity)?

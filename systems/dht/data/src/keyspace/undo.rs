@@ -145,7 +145,7 @@ mod tests {
                 (1, _) => list.trim(end, 1),
                 (2, 0) => list.trim(end, 3),
                 (2, 1) => _ = list.set(number as usize, member),
-                (2, 2) => list.insert(number as usize, member),
+                (2, 2) => list.insert(number as usize, member, None),
                 (2, _) => _ = list.remove_equal(end, 1, member),
                 _ => list.push(end, member),
             }),

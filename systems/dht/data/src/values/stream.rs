@@ -105,11 +105,13 @@ impl Stream {
         self.entries.last().is_none_or(|last| last.id <= counters.last_id).then(|| self.counters = counters)
     }
 
-    /// Sets the position of a group, which is created if it does not exist.
-    pub(crate) fn set_group(&mut self, name: &[u8], position: Position) {
-        if self.groups.edit(name, |group| group.position = position).is_none() {
+    /// Sets the position of a group, which is created if it does not exist. Returns whether it was created.
+    pub(crate) fn set_group(&mut self, name: &[u8], position: Position) -> bool {
+        let is_new = self.groups.edit(name, |group| group.position = position).is_none();
+        if is_new {
             self.groups.insert(Group::new(name, position));
         }
+        is_new
     }
 
     pub(crate) fn edit_group<R>(&mut self, name: &[u8], edit: impl FnOnce(&mut Group) -> R) -> Option<R> {

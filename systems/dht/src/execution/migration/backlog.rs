@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn long_value_is_split_into_chunks_that_each_name_its_key() {
-        let insert = Effect::InsertElement(0, &[7; 1000]);
+        let insert = Effect::SetElement(0, &[7; 1000]);
         let (mut backlog, slots) = backlog_of(&[insert; 200]);
         let mut inserts = 0;
         while let Some(part) = backlog.next_part() {

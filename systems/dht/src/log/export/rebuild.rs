@@ -1,14 +1,10 @@
 //! Converts a value into the requests that rebuild it, as a rewrite of Redis's append-only file does.
 
-use super::stream_requests::{StreamRequests, text};
+use dht_data::keyspace::effect::translation::{REQUEST_BYTES, REQUEST_WORDS, StreamRequests, score_text};
 use dht_data::values::ValueRef;
 use dht_data::values::stream::{Id, Stream, Word};
 use machine::WallTime;
 use std::borrow::Cow;
-
-/// A large collection is split over several requests. A request ends once it has `REQUEST_WORDS` words or `REQUEST_BYTES` bytes.
-const REQUEST_WORDS: usize = 1024;
-const REQUEST_BYTES: usize = 1024 * 1024;
 
 /// Receives the words of a request, and returns whether to go on.
 pub(crate) type Visit<'a> = dyn FnMut(&[&[u8]]) -> bool + 'a;
@@ -53,11 +49,6 @@ pub(crate) fn rebuild(
         (ValueRef::Stream(stream), _) => add_stream(key, stream, visit),
     };
     is_written && expiry.is_none_or(|at| visit(&[b"PEXPIREAT", key, at.as_bytes()]))
-}
-
-fn score_text(score: f64) -> Vec<u8> {
-    // The debug format is the shortest that keeps the exact value, and uses an exponent for extreme numbers.
-    format!("{score:?}").trim_end_matches(".0").into()
 }
 
 fn add_elements<'a, const N: usize>(
@@ -120,7 +111,7 @@ fn add_stream(key: &[u8], stream: &Stream, visit: &mut Visit<'_>) -> bool {
     has_entries
         && requests.finish(visit)
         && messages.all(|(message, id)| {
-            visit(&[b"XIDMPRECORD", key, message.producer, message.name, &text(pair(id))])
+            visit(&[b"XIDMPRECORD", key, message.producer, message.name, id.to_string().as_bytes()])
         })
 }
 

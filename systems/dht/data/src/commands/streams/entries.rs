@@ -9,7 +9,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::streams::StreamEditor;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
-use crate::values::stream::{Counters, Id, Stream, Threshold};
+use crate::values::stream::{Counters, Id, Message, Stream, Threshold};
 
 /// The maximum total size of an entry's field names and values, in bytes. Redis cannot load a longer entry.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
@@ -149,7 +149,7 @@ pub(super) fn xadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
         let addition = Addition { wanted, words, trimming, now_ms };
         let id = match idempotence {
             Some(idempotence) => addition.apply_once(idempotence, is_replay, editor)?,
-            None => addition.apply(editor)?,
+            None => addition.apply(None, editor)?,
         };
         write_id(id, &mut reply.resp());
         Ok(())
@@ -166,7 +166,7 @@ struct Addition<'r> {
 
 impl Addition<'_> {
     #[inline]
-    fn apply(&self, editor: &mut StreamEditor<'_, '_>) -> Result<Id> {
+    fn apply(&self, message: Option<Message<'_>>, editor: &mut StreamEditor<'_, '_>) -> Result<Id> {
         let id = choose_id(self.wanted, editor.stream().counters().last_id, self.now_ms)?;
         if self.words.iter().map(|word| word.len()).sum::<usize>() > ENTRY_BYTES_MAX {
             return Err("ERR Elements are too large to be stored".into());
@@ -174,6 +174,10 @@ impl Addition<'_> {
         editor.add(id, self.words).ok_or(ID_TOO_SMALL)?;
         editor.configure_if_new();
         editor.notify("xadd");
+        // Redis can record a message only while its entry exists, so this must be logged before the trimming.
+        if let Some(message) = message {
+            editor.remember(message, id);
+        }
         self.trimming.apply(editor);
         Ok(id)
     }
@@ -199,8 +203,7 @@ impl Addition<'_> {
             }
             return Ok(id);
         }
-        let id = self.apply(editor)?;
-        editor.remember(message, id);
+        let id = self.apply(Some(message), editor)?;
         editor.forget_expired(self.now_ms, FORGOTTEN_MAX);
         Ok(id)
     }

@@ -23,7 +23,11 @@ pub enum StreamEffect<'a> {
         words: List<'a, &'a [u8]>,
     },
     /// Removes this many of the oldest entries.
-    Trim(u64),
+    Trim {
+        count: u64,
+        /// A [hint](write_hint): the number of entries that are left.
+        remaining: Option<u64>,
+    },
     /// An entry is removed, which may raise the maximal deleted ID.
     Delete(Id),
     Counters(Counters),
@@ -31,6 +35,8 @@ pub enum StreamEffect<'a> {
     Group {
         group: &'a [u8],
         position: Position,
+        /// A [hint](write_hint): whether the group is created.
+        is_new: Option<bool>,
     },
     RemoveGroup(&'a [u8]),
     /// Sets the activity times of a consumer, and creates the consumer if it does not exist.
@@ -95,12 +101,16 @@ impl<'a> StreamEffect<'a> {
     pub(super) fn write(&self, into: &mut Vec<u8>) {
         match *self {
             Self::Add { id, words } => write(ADD, (id, words), into),
-            Self::Trim(count) => write(TRIM, count, into),
+            Self::Trim { count, remaining } => {
+                write_hint(remaining, into);
+                write(TRIM, count, into)
+            }
             Self::Delete(id) => write(DELETE, id, into),
             Self::Counters(Counters { last_id, max_deleted_id, entries_added }) => {
                 write(COUNTERS, (last_id, (max_deleted_id, entries_added)), into)
             }
-            Self::Group { group, position } => {
+            Self::Group { group, position, is_new } => {
+                write_hint(is_new.map(u64::from), into);
                 write(GROUP, (group, (position.last_id, position.entries_read)), into)
             }
             Self::RemoveGroup(group) => write(REMOVE_GROUP, group, into),
@@ -123,9 +133,13 @@ impl<'a> StreamEffect<'a> {
 
     pub(super) fn read(kind: u8, reader: &mut Reader<'a>) -> Option<Self> {
         let bytes = &mut reader.0;
+        let (kind, hint) = match take_hint(kind, bytes) {
+            Some(hint) => (*bytes.split_off_first()?, Some(hint)),
+            None => (kind, None),
+        };
         Some(match kind {
             ADD => Self::Add { id: read(bytes)?, words: read(bytes)? },
-            TRIM => Self::Trim(read(bytes)?),
+            TRIM => Self::Trim { count: read(bytes)?, remaining: hint },
             DELETE => Self::Delete(read(bytes)?),
             COUNTERS => Self::Counters(Counters {
                 last_id: read(bytes)?,
@@ -135,6 +149,7 @@ impl<'a> StreamEffect<'a> {
             GROUP => Self::Group {
                 group: read(bytes)?,
                 position: Position { last_id: read(bytes)?, entries_read: read(bytes)? },
+                is_new: hint.map(|hint| hint != 0),
             },
             REMOVE_GROUP => Self::RemoveGroup(read(bytes)?),
             CONSUMER => Self::Consumer {
@@ -160,6 +175,22 @@ impl<'a> StreamEffect<'a> {
 fn write<'a>(kind: u8, fields: impl Field<'a>, into: &mut Vec<u8>) {
     into.push(kind);
     fields.write(into);
+}
+
+/// Writes a hint as an `Assign` without a group and without deliveries, whose consumer is the number.
+fn write_hint(hint: Option<u64>, into: &mut Vec<u8>) {
+    if let Some(hint) = hint {
+        let significant = size_of::<u64>() - hint.leading_zeros() as usize / 8;
+        write(ASSIGN, ((&b""[..], &hint.to_le_bytes()[..significant]), 0), into);
+    }
+}
+
+/// Advances past an effect of this kind only if it is a hint.
+fn take_hint(kind: u8, bytes: &mut &[u8]) -> Option<u64> {
+    let mut rest = bytes.strip_prefix(&[0]).filter(|_| kind == ASSIGN)?;
+    let number: &[u8] = read(&mut rest)?;
+    *bytes = rest.strip_prefix(&[0])?;
+    Some(number.iter().rfold(0, |high, byte| high << 8 | u64::from(*byte)))
 }
 
 fn read<'a, T: Field<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
@@ -319,7 +350,7 @@ fn move_message(copy: &mut Stream, into: &mut Vec<u8>) -> Option<()> {
 fn move_from_first_group(copy: &mut Stream, into: &mut Vec<u8>) -> Option<()> {
     let first = copy.groups().next()?;
     let group = &Arc::clone(&first.name);
-    StreamEffect::Group { group, position: first.position }.write(into);
+    StreamEffect::Group { group, position: first.position, is_new: None }.write(into);
     let Some(owner) = first.consumers().next() else { return copy.remove_group(group).map(drop) };
     let consumer = &Arc::clone(&owner.name);
     StreamEffect::Consumer { group, consumer, activity: owner.activity }.write(into);

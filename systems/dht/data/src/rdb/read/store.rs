@@ -73,6 +73,9 @@ pub fn store_piece(
         Decoded::Stream(decoded) => {
             let now_ms = keyspace.clock_ms;
             keyspace.edit_stream(key, |stream| {
+                if piece.is_first {
+                    stream.begin_whole_value();
+                }
                 fill_stream(stream, decoded).ok_or(CHANGED)?;
                 fill_producers(stream, decoded, now_ms);
                 Ok(())

@@ -8,7 +8,7 @@ const END: u8 = 0xff;
 /// The initial capacity in bytes, which spares small listpacks all reallocations.
 const CAPACITY: usize = 256;
 
-/// No listpack with a string of this length is readable by all servers; see `Listpack::element`.
+/// The least length of a string with which no listpack is readable by all servers; see `Listpack::element`.
 pub(super) const AMBIGUOUS_LENGTH: usize = 16_378;
 
 #[derive(Debug)]
@@ -68,10 +68,10 @@ impl Listpack {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        // A reader computes the size of the trailing length field from the element's length. The thresholds below are those of Redis 7.
-        // Redis 8.8 and Valkey 9.1 use one byte less for a length of exactly 16,383, and no encoding of such an element is readable by both
-        // the older and the newer servers.
-        let more = [128, 16_383, 2_097_151, 268_435_455].iter().filter(|bound| length >= **bound).count();
+        // A reader computes the size of the trailing length field from the element's length. Redis 8.8 and Valkey 9.1 expect the shortest
+        // field. Older servers expect one more byte for exactly 2^14 - 1, 2^21 - 1 and 2^28 - 1, and no bytes are valid in both readings.
+        // The current servers take precedence, because their users cannot upgrade to a server that loads the file.
+        let more = length.ilog2() / 7;
         self.bytes.push((length >> (7 * more)) as u8);
         self.bytes.extend((0..more).rev().map(|index| (length >> (7 * index)) as u8 | 0x80));
     }

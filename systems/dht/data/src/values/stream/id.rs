@@ -1,11 +1,19 @@
 //! The ID of a stream entry.
 
+use core::fmt;
+
 /// IDs are ordered by their time and then by their sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Id {
     /// Usually a time in Unix milliseconds, but a client may choose any number.
     pub ms: u64,
     pub seq: u64,
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.seq)
+    }
 }
 
 impl Id {

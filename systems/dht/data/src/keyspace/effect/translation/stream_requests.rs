@@ -4,7 +4,7 @@
 //! ignores an ID without an entry. So a placeholder entry with that ID is added, and is removed again after the XCLAIM requests. No command
 //! can set the times at which a consumer was last seen, so after an import these times equal the time of the import.
 
-use dht_data::config::message_window::MessageWindow;
+use crate::config::message_window::MessageWindow;
 use std::collections::BTreeSet;
 
 /// The time and the sequence number of an entry.
@@ -159,13 +159,13 @@ impl StreamRequests {
     }
 }
 
-fn write_window(key: &[u8], window: MessageWindow, visit: &mut Visit<'_>) -> bool {
+pub(super) fn write_window(key: &[u8], window: MessageWindow, visit: &mut Visit<'_>) -> bool {
     let [duration, size] = [window.duration_s, window.size_max].map(|limit| limit.to_string().into_bytes());
     visit(&[b"XCFGSET", key, b"IDMP-DURATION", &duration, b"IDMP-MAXSIZE", &size])
 }
 
 /// Formats a counter. Commands accept only signed 64-bit numbers.
-fn argument(counter: u64) -> String {
+pub(super) fn argument(counter: u64) -> String {
     counter.min(i64::MAX.cast_unsigned()).to_string()
 }
 
@@ -186,6 +186,6 @@ impl Group {
     }
 }
 
-pub(super) fn text((ms, sequence): Id) -> Vec<u8> {
+fn text((ms, sequence): Id) -> Vec<u8> {
     format!("{ms}-{sequence}").into_bytes()
 }
