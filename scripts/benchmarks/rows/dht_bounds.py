@@ -83,6 +83,11 @@ def three_nodes(bed: Testbed, tool: str) -> Server:
     return Server([cluster.processes[node] for node in sorted(THREE, key=lambda node: node != leader)], port, host=host)
 
 
+def with_parallel_pipelines(start: Start, bed: Testbed, tool: str) -> Server:
+    with mock.patch.dict(os.environ, RINGWISE_PARALLEL_PIPELINES="true"):
+        return start(bed, tool)
+
+
 def request_template(command: str) -> bytes:
     """Encodes a command as a format string that takes a number for each KEY."""
     request: bytes = encoded(command.encode().split())
@@ -196,7 +201,9 @@ def setup(title: str, start: Start, *rows: Row, contestants: list[str] = CONTEST
 
 
 with_log = partial(store, durability="write")
+small_gets = partial(bursts, f"GET {KEY}", depth=16)
 small_sets = partial(bursts, f"SET {KEY} {VALUE}", depth=16)
+long_pipelines = partial(small_sets, depth=64, batches=2048)
 large_sets = partial(bursts, f"SET {KEY} {'x' * 4000}", keys=2000)
 
 # Each row with a log has its own servers, so that it never pays for a snapshot of the writes of another row.
@@ -206,10 +213,19 @@ SETUPS = [
         store,
         row("ping", "PING", partial(bursts, "PING", batches=32_768)),
         row("get", "GET", partial(bursts, f"GET {KEY}")),
-        row("get16", "GET, depth 16", partial(bursts, f"GET {KEY}", depth=16)),
+        row("get16", "GET, depth 16", small_gets),
         row("set16", "SET, depth 16", small_sets),
+        row("set64", "SET, depth 64", long_pipelines),
         row("mget", "MGET of 20", partial(bursts, "MGET" + f" {KEY}" * 20, batches=4096)),
         row("mset", "MSET of 10", partial(bursts, "MSET" + f" {KEY} {VALUE}" * 10, batches=4096)),
+    ),
+    setup(
+        "in memory, with `--parallel-pipelines`",
+        partial(with_parallel_pipelines, store),
+        row("parallel-get16", "GET, depth 16", small_gets),
+        row("parallel-set16", "SET, depth 16", small_sets),
+        row("parallel-set64", "SET, depth 64", long_pipelines),
+        contestants=CONTESTANTS[:1],
     ),
     setup("with a log", with_log, row("log-set16", "SET, depth 16", small_sets)),
     setup("with a log", with_log, row("log-4kb", "SET of 4 kB", large_sets)),

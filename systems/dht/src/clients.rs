@@ -102,8 +102,8 @@ pub(crate) struct Clients {
     delayed_writers: BTreeSet<ConnId>,
     is_dump_congested: bool,
     pub(crate) pause: Option<Pause>,
-    /// If this is set, a client's next request is read only after its previous request has been answered.
-    pub(crate) is_order_strict: bool,
+    /// The arrangement is about to change. A client's next request is read only after its previous request has been answered.
+    pub(crate) is_parking: bool,
     /// Clients that are resumed in the next turn of the event loop.
     next_turn: Vec<ConnId>,
     is_shutting_down: bool,
@@ -129,7 +129,7 @@ impl Clients {
             delayed_writers: BTreeSet::new(),
             is_dump_congested: false,
             pause: None,
-            is_order_strict: false,
+            is_parking: false,
             next_turn: Vec::new(),
             is_shutting_down: false,
             has_idle_timer: false,
@@ -250,7 +250,7 @@ impl Clients {
     fn is_held_up(&self, session: &Session) -> bool {
         (self.log_state != LogState::Open && self.waits_for_log(session))
             || self.is_dump_congested
-            || (self.is_order_strict && session.is_pipelining())
+            || (self.is_parking && session.is_pipelining())
             || (self.is_forwarding_blocked && session.is_framed() && !session.peer.is_static_node)
     }
 

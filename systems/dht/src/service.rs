@@ -32,6 +32,7 @@ mod pubsub;
 mod queries;
 mod reading;
 mod routing;
+mod runs;
 mod scripts;
 mod sentinel;
 mod sentinel_port;
@@ -80,6 +81,7 @@ use queries::{Answer, Queries};
 use routing::encrypted_pipes::OpeningPipes;
 use routing::placement::Placement;
 use routing::{Gateway, GatewayState};
+use runs::RunBuilder;
 use scripts::ScriptBatch;
 use sentinel::Sentinel;
 use settings::NodeSettings;
@@ -104,6 +106,7 @@ pub struct Dht {
     nodes: NodeConnections,
     queries: Queries,
     activity: Activity,
+    run: RunBuilder,
     scripts: ScriptBatch,
     polls: Polls,
     key_transfers: KeyTransfers,
@@ -224,7 +227,7 @@ impl Service for Dht {
         self.run_event(cx, |core, cx| {
             let mut shipments = parcel.open::<Shipments>().expect("cores send only shipments");
             while !shipments.is_empty() {
-                let prefetched = core.engine.prefetch_loans(&shipments);
+                let prefetched = core.engine.prefetch_shipments(&shipments);
                 for shipment in shipments.drain(..prefetched) {
                     // A lazy shipment often arrives together with a query, and changes nothing that is read from an idle core's answers.
                     if !shipment.can_wait() {

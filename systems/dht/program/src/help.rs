@@ -42,7 +42,7 @@ pub(super) const HELP: Help = Help {
                 ("Users", "acl*"),
                 (
                     "Commands and scripts",
-                    "notify-keyspace-events script-* busy-reply-threshold tracking-* stream-* strict-pipelines spread",
+                    "notify-keyspace-events script-* busy-reply-threshold tracking-* stream-* parallel-pipelines strict-pipelines spread",
                 ),
                 ("Slow requests", "slowlog-* latency-monitor-threshold stall-threshold"),
                 ("Fixed list of nodes", "nodes id placement prompt"),

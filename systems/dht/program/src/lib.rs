@@ -96,8 +96,11 @@ struct Serve {
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     cluster_enabled: Option<bool>,
-    /// Execute the commands of a pipeline one after another, as a single Redis does, instead of in parallel on their
-    /// cores. Pipelines are then much slower
+    /// While the keys are spread over several cores, execute the commands of a pipeline in parallel. That is faster, but only commands on
+    /// the same key keep their order: other clients can see a later write without an earlier one, and a crash can keep only the later one
+    #[arg(long, env = "RINGWISE_PARALLEL_PIPELINES")]
+    parallel_pipelines: bool,
+    /// Execute the commands of a pipeline in order, as Redis does. This is the default, and overrides --parallel-pipelines
     #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
     strict_pipelines: bool,
     /// When the server uses more than one core. With `auto`, one core does all the work for as long as that is fastest. With `always`,
@@ -312,9 +315,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let tls = args.tls.setup(&args.ports.tls, &listeners, this.as_ref(), args.cluster.tls_addresses()?)?;
     storage.prepare()?;
     settings.limits.cluster_enabled = cluster_enabled;
-    if args.strict_pipelines {
-        settings.limits.pending_max = 1;
-    }
+    settings.limits.has_parallel_pipelines = args.parallel_pipelines && !args.strict_pipelines;
     let pid = std::process::id();
     let ready = format!("READY dht {listeners} pid={pid}");
     // The Sentinel port is left out, so it refuses connections while the data load. Its clients then try the next node at once.

@@ -53,7 +53,7 @@ impl InputState {
 /// The reasons for which a client's next request is held back. Several can apply at once.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
-    /// One of the client's transactions or blocking commands is running. No request is read, because it could overtake the running one.
+    /// One of the client's transactions, runs or blocking commands is in progress. No request is read, because it could overtake that one.
     pub(crate) by_transaction: bool,
     /// No request is read until all outstanding replies have arrived. This is set after a request such as SAVE or CONFIG SET, which the
     /// client's next request must not overtake.

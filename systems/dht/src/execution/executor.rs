@@ -8,7 +8,7 @@ use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_host::Environment;
 use crate::execution::transaction::{Purpose, Retry, Transaction, WatchedKeys};
 use dht_data::commands::request::{self, Decoded, Request};
-use dht_data::commands::row::Handler;
+use dht_data::commands::row::{Handler, WRITE};
 use dht_data::keyspace::Keyspace;
 use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::reply::{Reply, ReplyTo};
@@ -62,7 +62,9 @@ impl Executor<'_> {
         let decoded = Decoded::next(&transaction.requests, &mut next, &mut words).expect("a request is left");
         let request = decoded.request(&words);
         self.show_to_monitors(&request, transaction);
-        let header = Header { to: request.reply_to, kind: Kind::Reply, is_write: transaction.may_write() };
+        let is_read_of_run = matches!(transaction.purpose, Purpose::Run(..)) && !request.command.has(WRITE);
+        let is_write = transaction.may_write() && !is_read_of_run;
+        let header = Header { to: request.reply_to, kind: Kind::Reply, is_write };
         replies::write(header, into, |into| {
             match check_served(&request, &self.keyspace).and_then(|()| transaction.check_admission()) {
                 Ok(()) => self.execute(&request, transaction, usize::MAX, into),

@@ -4,6 +4,7 @@ use crate::arrangement::load::CoreLoad;
 use crate::config::dumps::SaveIntervals;
 use crate::execution::claims::message::{KeyClaim, ToBorrower};
 use crate::execution::migration::shipment::MigrationShipment;
+use crate::execution::run::Run;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Plan, Release, Transaction};
 use crate::failed_logins::LoginSource;
@@ -41,8 +42,10 @@ use std::sync::Arc;
 /// A part of a parcel. The shipments from one core to another keep their order.
 #[derive(Debug)]
 pub(crate) enum Shipment {
-    /// Encoded [requests](dht_data::commands::request) that each access one key. The receiving core owns those keys.
+    /// Encoded [requests](dht_data::commands::request) that are independent of each other. The receiving core owns their keys.
     Requests(Buffer),
+    /// The receiver owns the key of the run's next request.
+    Run(Box<Run>),
     /// Encoded [replies](crate::execution::replies) for clients of the receiver.
     Replies(Buffer),
     /// The receiver is the next core on the transaction's route.
@@ -50,8 +53,8 @@ pub(crate) enum Shipment {
     KeyClaim(KeyClaim),
     ToBorrower(ToBorrower),
     Release(Release),
-    /// The receiver begins [strict order](super::transaction::Order) for this transaction: it suspends pipelining, and passes the
-    /// transaction on to the next core.
+    /// The receiver begins [strict order](super::transaction::Order) for this transaction, and passes the transaction on to the next
+    /// core.
     BeginStrictOrder(Box<Transaction>),
     /// A transaction that needed strict order has been executed.
     EndStrictOrder,
@@ -299,6 +302,7 @@ impl Shipment {
         size_of::<Self>()
             + match self {
                 Self::Requests(buffer) | Self::Replies(buffer) => buffer.len(),
+                Self::Run(run) => run.requests.len() + run.replies.len(),
                 Self::Transaction(transaction)
                 | Self::BeginStrictOrder(transaction)
                 | Self::ToBorrower(ToBorrower::Begin(transaction)) => transaction.requests.len(),
@@ -472,11 +476,11 @@ impl Outbox {
         self.ship(core, shipment);
     }
 
-    pub(super) fn has_release_for(&self, core: CoreId) -> bool {
-        self.destinations[core.index()]
-            .shipments
-            .iter()
-            .any(|shipment| matches!(shipment, Shipment::Release(_)))
+    /// Whether `core` will get keys back or continue a pipeline, so that its next writes may depend on this core's effects.
+    pub(super) fn has_dependent_work_for(&self, core: CoreId) -> bool {
+        self.destinations[core.index()].shipments.iter().any(|shipment| {
+            matches!(shipment, Shipment::Release(_) | Shipment::Run(_) | Shipment::Transaction(_))
+        })
     }
 
     /// Sends everything that is queued for `core`, and then `message`.

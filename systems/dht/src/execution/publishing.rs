@@ -26,8 +26,8 @@ enum Outgoing {
 /// A transaction that continues once the earlier events of this core have been sent.
 #[derive(Debug)]
 pub(super) enum Deferred {
-    /// The remaining scripts of a transaction. They wait in this queue because they will run on another core, where their events could
-    /// otherwise overtake the events of the earlier scripts.
+    /// The remaining scripts of a transaction, or the rest of a run. They wait in this queue because they will run on another core, where
+    /// their events could otherwise overtake the events of the earlier requests.
     Retry(Box<Transaction>),
     /// A transaction that has its lock on this core, and is about to take the stores to other cores.
     Rearrangement(Box<Transaction>),

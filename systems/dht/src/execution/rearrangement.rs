@@ -1,15 +1,16 @@
 //! Changes the [arrangement](crate::arrangement) by moving stores between cores.
 //!
-//! The order of a pipeline depends on each request taking one hop, so no request may be on its way to a core while that core gives the
-//! store away. A change therefore has three steps:
+//! A forwarded request takes one hop, which keeps the requests on a key in order. None may be on its way to a core while that core gives
+//! the store away. A change therefore has three steps:
 //!
 //! 1. Core 0 makes all cores *park*. Such a core turns pipelining off, and keeps each request that it would send or queue.
 //! 2. Once all cores have confirmed, a transaction collects all stores. It queues behind every request that was sent earlier.
 //! 3. The last core of that transaction hands the stores out. Each core then *resumes*: it adopts the new arrangement, and submits its
 //!    parked requests in order. The messages are published together, so a core has its stores before any request for them arrives.
 //!
-//! A transaction that starts again, or that serves blocked clients, is not parked. No later request of its client is in progress, so it
-//! is simply routed again when it meets a core with a newer arrangement. Moving a store moves one box, whatever the number of its keys.
+//! A hopping run is not parked, and neither is a transaction that starts again or that serves blocked clients. No later request of its
+//! client is in progress, so it is simply routed again when it meets a core with a newer arrangement. Moving a store moves one box,
+//! whatever the number of its keys.
 
 use crate::arrangement::Arrangement;
 use crate::execution::memory::MemoryLimit;
@@ -33,7 +34,7 @@ pub(crate) struct Rearrangement {
 
 impl Rearrangement {
     #[inline]
-    pub(super) fn is_parking(&self) -> bool {
+    pub(crate) fn is_parking(&self) -> bool {
         self.parked.is_some()
     }
 
@@ -51,13 +52,6 @@ impl Rearrangement {
     #[inline]
     pub(crate) fn is_in_progress(&self) -> bool {
         self.is_parking() || self.requested.is_some()
-    }
-
-    /// Prepares the transaction of a client of this core. Returns whether the client's further requests must wait for it.
-    pub(crate) fn mark_blocks_client(&self, transaction: &mut Transaction) -> bool {
-        // A transaction that is parked may get a route with several stops.
-        transaction.blocks_client = transaction.could_be_overtaken() || self.is_parking();
-        transaction.blocks_client
     }
 
     pub(super) fn begin_parking(&mut self, outbox: &mut Outbox) {

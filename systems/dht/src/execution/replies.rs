@@ -18,8 +18,8 @@ pub(crate) enum Kind {
     BeginExec,
     /// The client's core executes the EXEC's next connection or server command, and then continues the reply with these bytes.
     ContinueExec,
-    /// The client's transaction has been executed, so the client's core may read the next request, which can no longer overtake the
-    /// transaction. The entry has no bytes.
+    /// The client's transaction or run has been executed, so the client's core may read the next request, which can no longer overtake
+    /// it. The entry has no bytes.
     Unblock,
     /// The reply to a blocking command. It needs no ticket, because none of the client's later requests is executed while the command
     /// blocks.

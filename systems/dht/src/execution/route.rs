@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::execution::locks::Access;
+use crate::execution::run::{Run, Span};
 use crate::execution::transaction::{
     Admission, Attempt, Extent, Order, Purpose, Queued, Retry, ScriptUse, Stop, Transaction, UndeclaredKeys,
     WatchedKeys,
@@ -58,8 +59,8 @@ impl Transaction {
             epoch: cluster.epoch(),
             extent: Extent::All,
             attempt: Attempt::Ordinary,
-            order: Order::Unchecked,
-            is_pipelined: false,
+            order: Order::Any,
+            began_at: Instant::default(),
             blocks_client: false,
             flags: 0,
             scripts: ScriptUse::None,
@@ -82,7 +83,6 @@ impl Transaction {
         transaction.home = home;
         transaction.requests.bytes.reserve_exact(request.encoded_bytes());
         request.encode(&mut transaction.requests);
-        transaction.is_pipelined = request.is_pipelined;
         let mut keys = Vec::new();
         transaction.add(request, &mut keys, router);
         match request.command.handler {
@@ -91,6 +91,18 @@ impl Transaction {
             }
             _ => transaction.route_to_keys(keys, router.cluster),
         }
+        transaction
+    }
+
+    /// Returns the transaction that executes the next requests of a run.
+    pub(super) fn for_run(run: Box<Run>, span: Span, router: Router<'_>) -> Box<Self> {
+        let mut transaction = Self::new(Purpose::Commands, Access::Shared, router.cluster);
+        transaction.route(run.copy(span), Vec::new(), router);
+        transaction.home = run.home;
+        transaction.began_at = run.began_at;
+        transaction.now = run.now;
+        transaction.generation.clone_from(&run.generation);
+        transaction.purpose = Purpose::Run(run, span);
         transaction
     }
 
@@ -126,14 +138,9 @@ impl Transaction {
 
     /// Returns the transaction for consecutive scripts of one client. If the first script has already been tried and was interrupted,
     /// `retry` is the reason.
-    pub(crate) fn for_scripts(
-        requests: Buffer,
-        is_pipelined: bool,
-        retry: Option<Retry>,
-        router: Router<'_>,
-    ) -> Box<Self> {
+    pub(crate) fn for_scripts(requests: Buffer, retry: Option<Retry>, router: Router<'_>) -> Box<Self> {
         let mut transaction = Self::new(Purpose::Commands, Access::Exclusive, router.cluster);
-        transaction.route(requests, Vec::new(), is_pipelined, router);
+        transaction.route(requests, Vec::new(), router);
         if let Some(retry) = retry {
             transaction.escalate(retry, Mark::default(), router.cluster);
         }
@@ -144,7 +151,6 @@ impl Transaction {
         reply_to: ReplyTo,
         Queued { requests, count, flags, monitored }: Queued,
         watched: WatchedKeys,
-        is_pipelined: bool,
         router: Router<'_>,
     ) -> Box<Self> {
         let keys = watched.iter().map(|(_, key)| RoutedKey::new(key, router.cluster)).collect();
@@ -152,7 +158,7 @@ impl Transaction {
         // moves a key with its watches. Shared access copies just the value.
         let access = if watched.is_empty() { Access::Shared } else { Access::Exclusive };
         let mut transaction = Self::new(Purpose::Exec { reply_to, count, watched }, access, router.cluster);
-        transaction.route(requests, keys, is_pipelined, router);
+        transaction.route(requests, keys, router);
         transaction.monitored = monitored;
         if transaction.has_scripts() && flags & IRREVERSIBLE != 0 {
             transaction.escalate(Retry::OnThread, Mark::default(), router.cluster);
@@ -174,10 +180,9 @@ impl Transaction {
         self.next_stop = 0;
     }
 
-    fn route(&mut self, requests: Buffer, mut keys: Vec<RoutedKey>, is_pipelined: bool, router: Router<'_>) {
+    fn route(&mut self, requests: Buffer, mut keys: Vec<RoutedKey>, router: Router<'_>) {
         request::for_each(&requests, |request| self.add(request, &mut keys, router));
         self.requests = requests;
-        self.is_pipelined = is_pipelined;
         if self.access == Access::Store {
             self.route_to_stores(Extent::All, router.cluster);
         } else {
@@ -194,15 +199,9 @@ impl Transaction {
 
     /// Returns the transaction that begins an export of the keys of all stores, or of `only` one. The export's first part reports the
     /// outcome.
-    pub(crate) fn for_export(
-        id: ExportId,
-        only: Option<StoreId>,
-        now: Instant,
-        cluster: &Cluster,
-    ) -> Box<Self> {
+    pub(crate) fn for_export(id: ExportId, only: Option<StoreId>, cluster: &Cluster) -> Box<Self> {
         let mut transaction = Self::for_stores(Purpose::BeginExport(id), cluster);
         transaction.route_to_stores(only.map_or(Extent::All, Extent::Only), cluster);
-        transaction.order = Order::Optimistic { began_at: now };
         transaction
     }
 

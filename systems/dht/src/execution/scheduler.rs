@@ -6,8 +6,8 @@ use crate::execution::claims::owner::{Owner, WaitingClaims};
 use crate::execution::dataset::Dataset;
 use crate::execution::locks::{Access, Locks};
 use crate::execution::outbox::{Outbox, Shipment};
-use crate::execution::pipelined_writes::PipelinedWrites;
 use crate::execution::replies::{self, Header, Kind};
+use crate::execution::run::Span;
 use crate::execution::transaction::{
     Attempt, FollowUp, Order, Purpose, Release, Stop, Transaction, UndeclaredKeys,
 };
@@ -34,9 +34,7 @@ const TURN_EFFECTS_MAX: usize = 8 * 1024 * 1024;
 pub(crate) struct Scheduler {
     pub(super) locks: Locks<Box<Transaction>>,
     pub(super) claims: WaitingClaims,
-    pub(super) pipelined_writes: PipelinedWrites,
-    /// The number of running transactions that have turned pipelining off (`Order::Strict`). While the number is above 0, each client is
-    /// limited to one outstanding request.
+    /// The number of running transactions with `Order::Strict`. While the number is above 0, core 0 sends no directives.
     strict_transactions: usize,
     /// A transaction normally visits cores in ascending order, but `shorten_route` may reverse that order to save a message. After a
     /// reversed transaction has found its keys locked, this many further reversals are skipped.
@@ -70,7 +68,6 @@ impl Scheduler {
     /// At the end of a turn, sets the timer that resumes paused commands, unless the log is congested.
     #[inline]
     pub(super) fn end_turn(&mut self, log_state: LogState, cx: &mut impl DhtContext) {
-        self.pipelined_writes.end_turn(cx.now());
         if self.locks.is_paused && log_state != LogState::Congested {
             cx.set_timer(Timer::Resume.id(), Duration::ZERO);
         }
@@ -85,8 +82,6 @@ pub(super) enum Arrival {
     StartAgain(Box<Transaction>),
     /// The transaction has requested its lock, which may already have been granted.
     Queued,
-    /// The transaction has left for core 0, to start again in strict order.
-    Left,
 }
 
 /// The scheduler, together with the data that it lends and the outbox through which transactions travel.
@@ -101,10 +96,8 @@ pub(crate) struct Stops<'a> {
 impl Stops<'_> {
     #[inline]
     pub(super) fn owner(&mut self) -> Owner<'_> {
-        let Self {
-            scheduler: Scheduler { claims, locks, pipelined_writes, .. }, data, cluster, outbox, ..
-        } = self;
-        Owner { waiting: claims, locks, pipelined_writes, data, cluster, outbox }
+        let Self { scheduler: Scheduler { claims, locks, .. }, data, cluster, outbox, .. } = self;
+        Owner { waiting: claims, locks, data, cluster, outbox }
     }
 
     /// Makes the claims give way to a transaction that is about to request a lock on `slots`.
@@ -175,7 +168,7 @@ impl Stops<'_> {
         };
         if is_last && is_free {
             // The transaction ends before any other can begin, so it needs no lock here.
-            self.check_order(transaction).map_or(Arrival::Left, Arrival::Ready)
+            Arrival::Ready(transaction)
         } else if transaction.next_stop > 0 && stop.core < transaction.stops[0].core {
             // The transaction is visiting the cores in descending order, so it could deadlock if it waited here.
             self.release_passed_stops(&mut transaction);
@@ -193,15 +186,11 @@ impl Stops<'_> {
     /// Returns the outcome for the next transaction whose lock has been granted.
     #[inline]
     pub(super) fn next_granted(&mut self) -> Option<Arrival> {
-        let (lock, transaction) = self.scheduler.locks.next_granted()?;
+        let (lock, mut transaction) = self.scheduler.locks.next_granted()?;
         if transaction.epoch != self.cluster.epoch() {
             self.scheduler.locks.release(lock);
             return Some(Arrival::StartAgain(transaction));
         }
-        let Some(mut transaction) = self.check_order(transaction) else {
-            self.scheduler.locks.release(lock);
-            return Some(Arrival::Left);
-        };
         transaction.stops[transaction.next_stop].lock = Some(lock);
         Some(Arrival::Ready(transaction))
     }
@@ -227,14 +216,7 @@ impl Stops<'_> {
         self.data.stores = stores.split_off(arrangement.first_store(self.cluster.own_core()));
         let snapshot =
             if let Purpose::BeginSnapshot(start) = transaction.purpose { Some(start) } else { None };
-        let is_pipelined_write =
-            transaction.attempt == Attempt::Claimed && transaction.is_pipelined && transaction.may_write();
-        let lock = transaction.stops.pop().and_then(|last| {
-            if is_pipelined_write {
-                last.loans.iter().for_each(|loan| self.scheduler.pipelined_writes.record(loan.slot));
-            }
-            last.lock
-        });
+        let lock = transaction.stops.pop().and_then(|last| last.lock);
         for mut stop in transaction.stops.drain(..).rev() {
             if transaction.access == Access::Store {
                 stop.stores = Some(Box::new(stores.split_off(arrangement.first_store(stop.core))));
@@ -245,14 +227,7 @@ impl Stops<'_> {
             let follow_up =
                 (snapshot.is_some() || !wakes.is_empty()).then(|| Box::new(FollowUp { snapshot, wakes }));
             let now = self.data.clock.reading();
-            self.release(Release {
-                stop,
-                access: transaction.access,
-                now,
-                has_changed,
-                is_pipelined_write,
-                follow_up,
-            });
+            self.release(Release { stop, access: transaction.access, now, has_changed, follow_up });
         }
         lock
     }
@@ -279,12 +254,14 @@ impl Stops<'_> {
     pub(super) fn refuse(&mut self, transaction: &Transaction, error: &Error) {
         let kind = if matches!(transaction.purpose, Purpose::Wait(_)) { Kind::EndWait } else { Kind::Reply };
         let into = self.outbox.replies(transaction.home);
-        request::for_each(&transaction.requests, |request| {
+        let rest =
+            if let Purpose::Run(run, _) = &transaction.purpose { Some(run.copy(Span::Rest)) } else { None };
+        request::for_each(rest.as_ref().unwrap_or(&transaction.requests), |request| {
             self.stats.refused(Some(request.command), error);
             let header = Header { to: request.reply_to, kind, is_write: false };
             replies::write_error(header, into, error.clone());
         });
-        if kind == Kind::Reply && transaction.blocks_client {
+        if kind == Kind::Reply && (transaction.blocks_client || rest.is_some()) {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
             replies::write(header, into, |_| ());
         }
@@ -302,36 +279,6 @@ impl Stops<'_> {
         }
     }
 
-    /// Checks whether a transaction conflicts with pipelined writes to its keys on this core. Returns `None` if the transaction was
-    /// restarted.
-    fn check_order(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
-        let slots = transaction.stops[transaction.next_stop].loans.iter().map(|loan| loan.slot);
-        if let (Order::Optimistic { began_at }, 1..) = (transaction.order, transaction.next_stop) {
-            let writes = &self.scheduler.pipelined_writes;
-            let has_conflict = match transaction.access {
-                Access::Store => writes.has_any_since(began_at, (0..).map_while(Slot::new)),
-                Access::Shared | Access::Exclusive => writes.has_any_since(began_at, slots.clone()),
-            };
-            if has_conflict {
-                self.restart(transaction);
-                return None;
-            }
-        }
-        if transaction.is_pipelined && transaction.may_write() {
-            slots.for_each(|slot| self.scheduler.pipelined_writes.record(slot));
-        }
-        Some(transaction)
-    }
-
-    /// Releases a transaction's locks on the cores that it has already visited, and sends the transaction to core 0 to start again with
-    /// `Order::Strict`, which suspends pipelining.
-    #[cold]
-    fn restart(&mut self, mut transaction: Box<Transaction>) {
-        self.release_passed_stops(&mut transaction);
-        transaction.order = Order::Strict;
-        self.outbox.ship(CoreId(0), Shipment::BeginStrictOrder(transaction));
-    }
-
     fn release_passed_stops(&mut self, transaction: &mut Transaction) {
         let passed = core::mem::take(&mut transaction.next_stop);
         for stop in &mut transaction.stops[..passed] {
@@ -342,14 +289,7 @@ impl Stops<'_> {
     /// Releases a stop of a transaction that has not been executed.
     pub(super) fn release_unused(&mut self, stop: Stop, access: Access) {
         let now = self.data.clock.reading();
-        self.release(Release {
-            stop,
-            access,
-            now,
-            has_changed: false,
-            is_pipelined_write: false,
-            follow_up: None,
-        });
+        self.release(Release { stop, access, now, has_changed: false, follow_up: None });
     }
 
     /// Sends a stop's borrowed keys back to the core that owns them. Keys that were only copied are dropped instead, unless

@@ -13,6 +13,7 @@ use crate::arrangement::Arrangement;
 use crate::cluster::Cluster;
 use crate::execution::locks::{Access, SlotList};
 use crate::execution::monitoring::Monitored;
+use crate::execution::run::{Run, Span};
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use dht_data::acl::user::User;
@@ -64,9 +65,9 @@ pub(crate) struct Transaction {
     /// The index of the stop that the transaction is at or travelling to.
     pub(super) next_stop: usize,
     pub(super) attempt: Attempt,
-    pub(crate) order: Order,
-    /// An earlier request of the same client had no reply yet when the transaction began.
-    pub(super) is_pipelined: bool,
+    pub(super) order: Order,
+    /// When the client's request was read. It is the priority of the transaction's [claims](super::claims).
+    pub(crate) began_at: Instant,
     /// No further request of the client is read until the transaction has been executed.
     pub(super) blocks_client: bool,
     /// The union of the commands' flags. Commands that scripts call are not considered.
@@ -96,6 +97,8 @@ pub(crate) struct Transaction {
 pub(super) enum Purpose {
     /// One command, or consecutive scripts of one client. Each request is atomic by itself, and has its own reply.
     Commands,
+    /// The next requests of a run, which continues afterwards. The transaction may leave some of them to the run.
+    Run(Box<Run>, Span),
     /// The first attempt of a blocking command.
     Wait(WaitToken),
     /// Serves the waiters of a key.
@@ -166,16 +169,13 @@ pub(super) enum ScriptUse {
     MayWrite,
 }
 
-/// How a transaction avoids seeing a later write of a pipeline without an earlier one.
+/// How a transaction is ordered with the log entries that a follower applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// No check is needed, because the transaction only waits for the lock of one key, or begins a snapshot.
-    Unchecked,
-    /// At each stop but the first, the transaction checks for [pipelined writes](super::pipelined_writes). If it finds one, it releases
-    /// its locks and starts again in strict order.
-    Optimistic { began_at: Instant },
-    /// The transaction first visits every core. From then until the transaction ends, pipelining is off: no core reads a client's request
-    /// while an earlier request of that client is unanswered. No write can then overtake another, so a second restart is never needed.
+pub(super) enum Order {
+    /// The node is not a follower, or the transaction has only one stop.
+    Any,
+    /// The transaction first visits every core. From then until the transaction ends, the follower applies no further entries, so the
+    /// transaction cannot find an entry applied on one core but not on another.
     Strict,
 }
 
@@ -231,9 +231,6 @@ pub(crate) struct Release {
     pub(super) now: Now,
     /// The transaction has changed something.
     pub(super) has_changed: bool,
-    /// The keys' core must record a [pipelined write](super::pipelined_writes). If a claim were recorded when it is granted, it would
-    /// conflict with itself after a recall.
-    pub(super) is_pipelined_write: bool,
     pub(super) follow_up: Option<Box<FollowUp>>,
 }
 
@@ -304,7 +301,7 @@ impl UndeclaredKeys {
 }
 
 impl Transaction {
-    /// Whether the client's further requests must wait until this transaction has been executed. Otherwise they could overtake the
+    /// Whether the client's further requests must wait for this transaction even if pipelines run in parallel. They could overtake the
     /// transaction at a later stop or in a script's second attempt. They could also overtake the messages that the transaction publishes.
     /// Finally, the further requests may depend on a connection command in the transaction, such as SELECT, or on a user that the
     /// transaction changes.
@@ -366,7 +363,7 @@ impl Transaction {
 
     /// Whether the transaction can be ended by sending an error to its client, without any clean-up on other cores.
     pub(super) fn can_be_refused(&self) -> bool {
-        matches!(self.purpose, Purpose::Commands | Purpose::Wait(_))
+        matches!(self.purpose, Purpose::Commands | Purpose::Run(..) | Purpose::Wait(_))
             && self.next_stop == 0
             && self.order != Order::Strict
             && request::with(&self.requests, Mark::default(), |request| !request.command.has(INTERNAL))

@@ -94,6 +94,7 @@ impl Dht {
             self.scripts.submit_before(&mut session, None, &mut self.engine);
         }
         let unread = input.bytes().len();
+        self.run.end_reading(&mut session, unread, &mut self.engine);
         self.engine.stats.counters.bytes_in += (before - unread) as u64;
         self.clients.end_reading(session, before, unread, cx);
     }

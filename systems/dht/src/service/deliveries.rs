@@ -69,7 +69,7 @@ impl Dht {
             }
         }
         self.refresh_users(cx);
-        self.clients.is_order_strict = self.engine.is_order_strict();
+        self.clients.is_parking = self.engine.rearrangement.is_parking();
     }
 
     #[inline]

@@ -4,7 +4,7 @@ use super::acknowledgements::postpone_wait;
 use super::cluster_commands::explain_administration;
 use super::pubsub::{self, check_subscriber};
 use super::submission::{hold_reply, submit};
-use super::{Dht, blocking, pause, sentinel, sentinel_port, transactions};
+use super::{Dht, blocking, pause, runs, sentinel, sentinel_port, transactions};
 use crate::clients::Port;
 use crate::clients::session::Session;
 use crate::execution::transaction::Transaction;
@@ -43,7 +43,6 @@ impl<'r> Parsed<'r> {
             database: session.database,
             slot,
             reply_to: session.reply_to(),
-            is_pipelined: session.is_pipelining(),
             tracking: session.tracking.for_requests(),
         }
     }
@@ -59,19 +58,21 @@ impl Dht {
         command: Option<&'static Command>,
         words: &[&[u8]],
     ) -> bool {
-        // A client cannot wait for its scripts and for the end of the pause at the same time. If it has a batch of scripts pending, submit
-        // the batch, and delay this request until those scripts have finished. An invalid request gets its error at once.
+        // A client cannot wait for its requests and for the end of the pause at the same time. If it has a batch of scripts or a run
+        // pending, submit that, and delay this request until it has finished. An invalid request gets its error at once.
         if (self.clients.pause.is_some() || self.clients.is_log_behind())
             && session.port != Port::Sentinel
             && let Some(Ok(command)) = command.map(|command| table::resolve(command, words))
             && let is_write = pause::is_write(session, command, words, &self.engine)
             && (self.scripts.submit_before(session, None, &mut self.engine)
+                || self.run.submit_before(session, None, &mut self.engine)
                 || self.clients.wait_if_paused(session, is_write)
                 || self.clients.wait_if_log_is_behind(session, is_write && !command.has(PUBSUB)))
         {
             return true;
         }
         self.scripts.submit_before(session, command, &mut self.engine)
+            || self.run.submit_before(session, command, &mut self.engine)
             || command.is_some_and(|command| {
                 !command.has_one_key
                     && (pubsub::postpone(session, command, &self.engine)
@@ -251,6 +252,9 @@ impl Dht {
             Handler::Keys(_) if slots.len() == 1 && command.keys[0].begins_with_key() => {
                 self.execute_on_key(session, request, None)
             }
+            Handler::Keys(_) if runs::can_include(command) && self.needs_run(session, &slots) => {
+                self.run.add(session, &request, &mut self.engine)
+            }
             Handler::Keys(_) | Handler::Blocking(_) if self.engine.can_execute_on(&slots) => {
                 self.execute_here(session, request, None)
             }
@@ -273,6 +277,20 @@ impl Dht {
         Ok(())
     }
 
+    /// Whether a request on several keys joins or begins a run. If its keys are on several cores, it needs a transaction anyway.
+    fn needs_run(&self, session: &Session, slots: &[Slot]) -> bool {
+        let Self { run, engine, .. } = self;
+        let has_one_owner = || {
+            slots
+                .array_windows()
+                .all(|[one, next]| engine.cluster.core_of(*one) == engine.cluster.core_of(*next))
+        };
+        run.has_begun()
+            || (!engine.can_execute_on(slots)
+                && !self.clients.limits.has_parallel_pipelines
+                && (has_one_owner() || (session.is_pipelining() && engine.holds_notifications())))
+    }
+
     pub(super) fn begin_errand(&mut self, client: ConnId, waiter: &Arc<Waiter>, cx: &mut impl DhtContext) {
         match waiter.condition.errand {
             None => {}
@@ -289,11 +307,14 @@ impl Dht {
         request: Request<'_>,
         location: Option<EntryLocation>,
     ) {
-        if self.engine.can_execute(&request) {
+        if !self.run.has_begun() && self.engine.can_execute(&request) {
             return self.execute_here(session, request, location);
         }
         self.engine.stats.command_forwarded(request.command);
         session.forwarding.on_request(request.command);
+        if !self.clients.limits.has_parallel_pipelines {
+            return self.run.add(session, &request, &mut self.engine);
+        }
         self.engine
             .forward(&Request { reply_to: session.reserve_reply_as(request.reply_to.format), ..request });
     }

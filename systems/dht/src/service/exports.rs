@@ -98,12 +98,7 @@ impl Exports {
         let mut random = cx.seed().stream(&format!("export {}", id.number));
         let end_mark = (0..40).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
         // A cluster client reads the port of every core, so a core's own port exports only the keys of its store.
-        engine.submit(Transaction::for_export(
-            id,
-            session.port.store(),
-            session.last_request_at,
-            &engine.cluster,
-        ));
+        engine.submit(Transaction::for_export(id, session.port.store(), &engine.cluster));
         session.held.at_barrier = true;
         let reply_to = session.reserve_reply();
         let file = FileWriter::default();

@@ -102,7 +102,9 @@ impl Dht {
         {
             return Ok(());
         }
-        if self.clients.wait_if_paused(session, command != GET)
+        let may_have_to_wait = self.clients.pause.is_some() || self.clients.is_log_behind();
+        if (may_have_to_wait && self.run.submit_before(session, None, &mut self.engine))
+            || self.clients.wait_if_paused(session, command != GET)
             || self.clients.wait_if_log_is_behind(session, command != GET)
         {
             return Ok(());

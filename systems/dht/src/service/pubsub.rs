@@ -1,5 +1,6 @@
 //! Publish/subscribe and MONITOR on the client's core: the order of a publisher's messages, and the commands that a subscriber may use.
 
+use super::runs;
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
@@ -12,7 +13,7 @@ use dht_data::protocol::errors::Result;
 
 /// Returns true, and blocks the session, if its next request could overtake an earlier message or write.
 ///
-/// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes
+/// A message is sent by the core that executes its command, and the earlier requests may have run on others. A request that publishes
 /// therefore waits for the replies to all earlier ones. It is not known in advance whether a script publishes, but a script that runs
 /// on another core blocks its client's later requests anyway. So a script has to wait only if this core is holding back messages until
 /// the log is durable, or if other shards have yet to acknowledge messages from this core.
@@ -31,7 +32,9 @@ pub(super) fn postpone(session: &mut Session, command: &Command, engine: &Engine
         && command.has(MAY_REPLICATE)
         && session.last_command.is_some_and(|last| last.id == command.id);
     let could_overtake = (flags & PUBSUB != 0 && !follows_publish)
-        || (may_run_script && (engine.publisher.holds_events(&engine.data) || !deliveries.is_idle()));
+        || (may_run_script && (engine.publisher.holds_events(&engine.data) || !deliveries.is_idle()))
+        // A run keeps the order of keyspace notifications by itself.
+        || (flags & WRITE != 0 && !runs::can_include(command) && engine.holds_notifications());
     // A client may receive its own messages. Those messages must be delivered before the client's next request changes its
     // subscriptions or gets a reply.
     let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;

@@ -23,7 +23,6 @@ const BATCH_MAX: usize = 64;
 pub(super) struct ScriptBatch {
     requests: Buffer,
     count: usize,
-    is_pipelined: bool,
     retry: Option<Retry>,
 }
 
@@ -54,7 +53,6 @@ impl ScriptBatch {
                 Err(retry) => batch.retry = Some(retry),
             }
         }
-        batch.is_pipelined |= request.is_pipelined;
         batch.count += 1;
         Request { reply_to: session.reserve_reply(), ..request }.encode(&mut batch.requests);
     }
@@ -78,9 +76,9 @@ impl ScriptBatch {
 
     #[inline(never)]
     fn submit(&mut self, session: &mut Session, engine: &mut Engine) {
-        let ScriptBatch { requests, is_pipelined, retry, .. } = core::mem::take(self);
+        let ScriptBatch { requests, retry, .. } = core::mem::take(self);
         let router = engine.router(session.port.store());
-        let mut transaction = Transaction::for_scripts(requests, is_pipelined, retry, router);
+        let mut transaction = Transaction::for_scripts(requests, retry, router);
         if engine.data.is_monitored() {
             transaction.monitored =
                 Some(Box::new(Monitored { source: session.info.address.to_string(), exec: None }));

@@ -253,7 +253,6 @@ mod tests {
             database: 0,
             slot: Slot::default(),
             reply_to: ReplyTo { conn: ConnId::from_bits(0), ticket: Ticket(0), format: ReplyFormat::Resp2 },
-            is_pipelined: false,
             tracking: RequestTracking::default(),
         };
         engine.execute_script(&request, ProgramName::Body, None, &mut Buffer::default()).unwrap();

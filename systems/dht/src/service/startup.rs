@@ -11,6 +11,7 @@ use super::permissions::PermissionState;
 use super::queries::Queries;
 use super::routing::GatewayState;
 use super::routing::encrypted_pipes::OpeningPipes;
+use super::runs::RunBuilder;
 use super::scripts::ScriptBatch;
 use super::sentinel::Sentinel;
 use super::settings::NodeSettings;
@@ -55,6 +56,7 @@ impl Dht {
             nodes: NodeConnections::new(&config),
             activity: Activity::Busy,
             queries: Queries::default(),
+            run: RunBuilder::default(),
             scripts: ScriptBatch::default(),
             polls: Polls::default(),
             key_transfers: KeyTransfers::default(),

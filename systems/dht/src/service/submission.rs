@@ -3,7 +3,7 @@
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
-use crate::execution::transaction::{Order, Transaction};
+use crate::execution::transaction::Transaction;
 use dht_data::commands::request::Request;
 use dht_data::commands::table::COMMANDS;
 use dht_data::protocol::buffer::{Buffer, Mark};
@@ -47,9 +47,9 @@ pub(super) fn hold_reply(
 }
 
 pub(super) fn submit(session: &mut Session, mut transaction: Box<Transaction>, engine: &mut Engine) {
-    session.held.by_transaction = engine.rearrangement.mark_blocks_client(&mut transaction);
+    session.held.by_transaction = engine.mark_blocks_client(&mut transaction);
     transaction.is_from_cluster_client |= session.routing.is_cluster_client;
-    transaction.order = Order::Optimistic { began_at: session.last_request_at };
+    transaction.began_at = session.last_request_at;
     if let Some(user) = session.restricted_user() {
         transaction.user = Some(user.clone());
     }
@@ -73,7 +73,7 @@ pub(super) fn submit_shard_change(
     submit(session, Transaction::for_command(&request, shard.core, engine.router(None)), engine);
 }
 
-/// Sends an internal command to the core that owns a key. It is executed in order with the client's other requests.
+/// Sends an internal command to the core that owns a key. It is executed in order with the client's other requests on that key.
 pub(super) fn tell_owner(command: usize, reply_to: ReplyTo, database: u8, key: &[u8], engine: &mut Engine) {
     let words = [b"", key];
     let request = Request::internal(&COMMANDS[command], &words, reply_to);

@@ -160,25 +160,24 @@ pub(super) fn end_multi(session: &mut Session, clients: &mut Clients, engine: &m
 #[inline]
 pub(super) fn execute(session: &mut Session, multi: Multi, clients: &mut Clients, engine: &mut Engine) {
     let Multi { queued, deferred, needs_transaction, epoch, .. } = multi;
-    let is_pipelined = session.is_pipelining();
     let has_own_keys = !needs_transaction && epoch == engine.cluster.epoch();
     let watched = core::mem::take(&mut session.exec.watched);
     let is_own = |slot| engine.cluster.is_own(slot) && engine.slots().serves(slot);
     if has_own_keys && engine.can_execute_on(&[]) && watched.iter().all(|(_, key)| is_own(Slot::of(key))) {
         let buffer = &mut clients.writer.buffer;
         let start = buffer.end();
-        let must_wait = engine.execute_queued(&queued, &watched, session.reply_to(), is_pipelined, buffer);
+        let must_wait = engine.execute_queued(&queued, &watched, session.reply_to(), buffer);
         return end_reply(session, must_wait, queued.flags & WRITE != 0, start, clients, engine);
     }
     let reply_to = if deferred.is_empty() { session.reserve_reply() } else { session.reply_to() };
     session.exec.deferred =
         (!deferred.is_empty()).then(|| Box::new(Deferred { requests: deferred, ..Deferred::default() }));
     let router = engine.router(session.port.store());
-    submit(session, Transaction::for_exec(reply_to, queued, watched, is_pipelined, router), engine);
+    submit(session, Transaction::for_exec(reply_to, queued, watched, router), engine);
 }
 
-/// Executes WATCH by sending a request to the owner of each key. A later write cannot overtake these requests, because delivery
-/// between cores is causal.
+/// Executes WATCH by sending a request to the owner of each key. The client's next request waits for them, because it could
+/// otherwise read a value that changes before the watch begins.
 pub(super) fn watch(session: &mut Session, keys: &[&[u8]], engine: &mut Engine) -> Result {
     if session.exec.multi.is_some() {
         return Err("ERR WATCH inside MULTI is not allowed".into());
@@ -188,7 +187,8 @@ pub(super) fn watch(session: &mut Session, keys: &[&[u8]], engine: &mut Engine) 
     }
     for key in keys {
         if session.exec.watched.insert((session.database, (*key).into())) {
-            change_watch(WATCH_KEY, session, session.database, key, engine);
+            let is_forwarded = change_watch(WATCH_KEY, session, session.database, key, engine);
+            session.held.at_barrier |= is_forwarded && !engine.settings.limits().has_parallel_pipelines;
         }
     }
     Ok(())
@@ -201,18 +201,26 @@ pub(super) fn unwatch(session: &mut Session, engine: &mut Engine) {
     }
 }
 
-/// Executes an internal command on a watched key, at once if this core can.
-fn change_watch(command: usize, session: &mut Session, database: u8, key: &[u8], engine: &mut Engine) {
+/// Executes an internal command on a watched key, at once if this core can. Returns whether the command was forwarded instead.
+fn change_watch(
+    command: usize,
+    session: &mut Session,
+    database: u8,
+    key: &[u8],
+    engine: &mut Engine,
+) -> bool {
     let format = ReplyFormat::Silent;
     let words = [b"", key];
     let request = Request::internal(&COMMANDS[command], &words, ReplyTo { format, ..session.reply_to() });
     let request = Request { database, slot: Slot::of(key), ..request };
     let mut no_reply = Buffer::default();
-    if !engine.can_execute(&request) {
+    let must_forward = !engine.can_execute(&request);
+    if must_forward {
         engine.forward(&Request { reply_to: session.reserve_reply_as(format), ..request });
     } else if engine.execute(&request, None, &mut no_reply) {
         hold_reply(session, format, false, no_reply.end(), &mut no_reply, engine);
     }
+    must_forward
 }
 
 /// Ends the watches of a client that has disconnected.

@@ -183,16 +183,12 @@ impl Run {
                 client.is_watching = true;
                 vec![Request::command(&workload.expand("WATCH $key $key"))]
             }
-            (_, 2) => (0..PIPELINE_MAX).map(|_| Request::Command(workload.keyed_command())).collect(),
+            (_, 2 | 3) => (0..PIPELINE_MAX).map(|_| Request::Command(workload.keyed_command())).collect(),
             _ => vec![workload.request()],
         };
         client.connection.send(&mut self.simulation, &requests);
         for request in requests {
-            // The commands of a pipeline may run in parallel, unless they have a key in common.
-            let conflicts =
-                |earlier: &Request| workload.have_common_key(&earlier.commands()[0], &request.commands()[0]);
-            let earlier = client.pending.iter().filter(|(_, earlier)| conflicts(earlier));
-            let follows = earlier.map(|(index, _)| 1 << index).sum();
+            let follows = client.pending.iter().map(|(index, _)| 1 << index).sum();
             let operation = self.history.begin(Action::Request(client.number, request.clone()), follows);
             client.pending.push_back((operation, request));
         }

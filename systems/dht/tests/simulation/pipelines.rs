@@ -1,168 +1,192 @@
-//! Pipelines keep their causal order: a client that sees a later write of a pipeline also sees the earlier ones.
-//!
-//! One client writes ascending numbers to keys of several cores without waiting for replies. Other clients read one
-//! request at a time. Once a read has seen write `n`, that read and all later reads must reflect every write up to `n`.
+//! Concurrent pipelines give only results that one Redis could give, also after a crash, and they share their syncs.
+
+mod checker;
 
 use crate::resp::{Connection, Reply, Request};
-use crate::{Dht, config, fails, racing_setup};
+use crate::{Dht, NODE, always_spread, ask, config, crash, durable_config, fails, racing_setup};
+use checker::{Operation, check_order, read_all, survivors};
 use dht::{Config, Durability, Limits};
 use machine::Rng;
-use sim::{Simulation, for_seeds};
+use sim::{Faults, Setup, Simulation, for_seeds};
+use std::time::Duration;
 
-const KEYS: usize = 9;
-const READERS: usize = 4;
-const READS: usize = 200;
-const PIPELINE_MAX: u64 = 8;
+const CLIENTS: usize = 4;
+const OPERATIONS: usize = 500;
+/// The longest pipelines are executed as transactions, and the others hop from core to core.
+const PIPELINE_LENGTHS: [u64; 6] = [1, 2, 3, 5, 12, 100];
 
-/// Returns a command that writes `number` to a key. Depending on its index, the key holds a string, a hash or a list.
-fn write_command(key: usize, number: usize) -> String {
-    match key % 3 {
-        0 => format!("SET key{key} {number}"),
-        1 => format!("HSET key{key} field {number}"),
-        _ => format!("LPUSH key{key} {number}"),
+struct Client {
+    connection: Connection,
+    operations: Vec<Operation>,
+    answered: usize,
+}
+
+impl Client {
+    fn is_idle(&self) -> bool {
+        self.answered == self.operations.len()
     }
 }
 
-fn read_command(key: usize) -> String {
-    match key % 3 {
-        0 => format!("GET key{key}"),
-        1 => format!("HGET key{key} field"),
-        _ => format!("LINDEX key{key} 0"),
-    }
+/// A node with clients that send pipelines on the same keys.
+struct Load {
+    simulation: Simulation<Dht>,
+    clients: Vec<Client>,
+    keys: usize,
+    /// Counts the requests and the replies.
+    clock: usize,
 }
 
-/// Generates a random request, and returns it with the indexes of the keys that it uses.
-fn draw_request(
-    rng: &mut Rng,
-    is_on_one_key: bool,
-    command: impl Fn(usize) -> String,
-    string_command: String,
-) -> (Request, Vec<usize>) {
-    let keys: Vec<usize> = (0..3).map(|_| rng.below(KEYS as u64) as usize).collect();
-    match rng.below(2) {
-        _ if is_on_one_key => (Request::command(&command(keys[0])), vec![keys[0]]),
-        0 => (Request::command(&string_command), vec![0, 3, 6]),
-        _ => (Request::transaction(&keys.iter().copied().map(command).collect::<Vec<_>>()), keys),
-    }
-}
-
-struct Read {
-    request: Request,
-    keys: Vec<usize>,
-    /// The latest write that any reader had seen when this request was sent.
-    seen: usize,
-}
-
-impl Read {
-    fn draw(rng: &mut Rng, seen: usize) -> Self {
-        let is_on_one_key = rng.below(3) > 0;
-        let (request, keys) = draw_request(rng, is_on_one_key, read_command, "MGET key0 key3 key6".into());
-        Self { request, keys, seen }
-    }
-
-    /// Checks the reply against `writes`, which lists the keys of each write. Returns the number of the latest write in the reply, or
-    /// `self.seen` if that is higher.
-    fn check(&self, reply: &Reply, writes: &[Vec<usize>]) -> usize {
-        let values = if self.keys.len() == 1 { std::slice::from_ref(reply) } else { reply.items() };
-        let seen = values.iter().map(|value| value.number() as usize).fold(self.seen, usize::max);
-        for (key, value) in self.keys.iter().zip(values) {
-            let least = writes[..=seen].iter().rposition(|keys| keys.contains(key)).unwrap_or(0);
-            assert!(
-                value.number() as usize >= least,
-                "{:?} got {reply:?}: write {seen} to {:?} is visible, but write {least} to {key} is not",
-                self.request,
-                writes[seen],
-            );
+impl Load {
+    /// Sends the pipelines. The last ones are still unanswered when this function returns.
+    fn start(seed: u64, setup: Setup<Config>) -> Self {
+        let mut simulation = Simulation::new(seed, setup);
+        let connect =
+            |_| Client { connection: Connection::open(&mut simulation), operations: Vec::new(), answered: 0 };
+        let clients = (0..CLIENTS).map(connect).collect();
+        let mut load = Self { simulation, clients, keys: [4, 9, 40][(seed % 3) as usize], clock: 0 };
+        while load.clients.iter().map(|client| client.operations.len()).sum::<usize>() < OPERATIONS {
+            // Some requests follow their predecessors only after the server has read those.
+            let eager = load.simulation.workload().below(8 * CLIENTS as u64) as usize;
+            match load.clients.iter().position(Client::is_idle).or((eager < CLIENTS).then_some(eager)) {
+                Some(client) => load.send_pipeline(client),
+                None => load.wait_for_reply(),
+            }
         }
-        seen
+        load
     }
-}
 
-fn run(seed: u64) {
-    let durability = if seed.is_multiple_of(5) { Durability::Sync } else { Durability::Memory };
-    let config = Config { durability, has_data: true, ..config(Limits::default()) };
-    let mut simulation: Simulation<Dht> = Simulation::new(seed, racing_setup(seed, config));
-    let writer = Connection::open(&mut simulation);
-    let locker = Connection::open(&mut simulation);
-    let mut readers: Vec<(Connection, Option<Read>)> =
-        (0..READERS).map(|_| (Connection::open(&mut simulation), None)).collect();
-    // `writes[n]` lists the keys of write number `n`. There is no write 0, because a read of a missing key counts as the number 0.
-    let mut writes = vec![Vec::new()];
-    let mut seen = 0;
-    for _ in 0..READS {
-        if writes.len() < seen + 2 * PIPELINE_MAX as usize {
-            let pipeline = draw_pipeline(simulation.workload(), &mut writes);
-            writer.send(&mut simulation, &pipeline);
-            // This transaction locks keys on up to two cores, which delays some of the writes.
-            let rng = simulation.workload();
-            let exists = format!("EXISTS key{} key{}", rng.below(KEYS as u64), rng.below(KEYS as u64));
-            locker.send(&mut simulation, &[Request::transaction(&[exists])]);
+    fn send_pipeline(&mut self, client: usize) {
+        let rng = self.simulation.workload();
+        let length = *rng.pick(&PIPELINE_LENGTHS).expect("there are lengths");
+        let write_chance = *rng.pick(&[0, 500, 1000]).expect("there are chances");
+        let several_keys_chance = *rng.pick(&[0, 0, 200]).expect("there are chances");
+        let mut requests = Vec::new();
+        for _ in 0..length {
+            self.clock += 1;
+            let count = if rng.chance_per_mille(several_keys_chance) { 3 } else { 1 };
+            let number = rng.chance_per_mille(write_chance).then_some(self.clock);
+            let operation = Operation::new(draw_keys(rng, self.keys, count), number, self.clock);
+            requests.push(operation.request.clone());
+            self.clients[client].operations.push(operation);
         }
-        for (connection, pending) in readers.iter_mut().filter(|(_, pending)| pending.is_none()) {
-            let read = pending.insert(Read::draw(simulation.workload(), seen));
-            connection.send(&mut simulation, std::slice::from_ref(&read.request));
-        }
+        self.clients[client].connection.send(&mut self.simulation, &requests);
+    }
+
+    fn wait_for_reply(&mut self) {
+        let Self { simulation, clients, .. } = self;
         simulation.run_until(|simulation| {
-            readers.iter().any(|(reader, _)| !simulation.received(reader.client).is_empty())
+            clients.iter().any(|client| !simulation.received(client.connection.client).is_empty())
         });
-        for (connection, pending) in &mut readers {
-            let read = pending.as_ref().expect("every reader has sent a request");
-            if let Some(reply) = connection.poll(&mut simulation, &read.request) {
-                seen = seen.max(read.check(&reply, &writes));
-                *pending = None;
+        self.receive();
+    }
+
+    fn receive(&mut self) {
+        for client in &mut self.clients {
+            while let Some(operation) = client.operations.get_mut(client.answered)
+                && let Some(reply) = client.connection.poll(&mut self.simulation, &operation.request)
+            {
+                self.clock += 1;
+                operation.on_reply(&reply, self.clock);
+                client.answered += 1;
             }
         }
     }
 }
 
-fn draw_pipeline(rng: &mut Rng, writes: &mut Vec<Vec<usize>>) -> Vec<Request> {
-    let mut pipeline = Vec::new();
-    for _ in 0..rng.between(2, PIPELINE_MAX) {
-        let number = writes.len();
-        let is_on_one_key = rng.below(6) > 0;
-        let mset = format!("MSET key0 {number} key3 {number} key6 {number}");
-        let (request, keys) = draw_request(rng, is_on_one_key, |key| write_command(key, number), mset);
-        pipeline.push(request);
-        writes.push(keys);
+fn draw_keys(rng: &mut Rng, keys: usize, count: usize) -> Vec<usize> {
+    let mut drawn: Vec<_> = (0..count).map(|_| rng.below(keys as u64) as usize).collect();
+    drawn.sort_unstable();
+    drawn.dedup();
+    drawn
+}
+
+/// Half of the nodes are spread over 16 cores. The others have up to 8, and keep changing their arrangement.
+fn setup(seed: u64, durability: Durability) -> Setup<Config> {
+    let setup = racing_setup(seed / 2, durable_config(seed, durability));
+    if seed.is_multiple_of(2) { always_spread(setup.cores(16)) } else { setup }
+}
+
+fn in_parallel(mut setup: Setup<Config>) -> Setup<Config> {
+    setup.config.settings.limits.has_parallel_pipelines = true;
+    setup
+}
+
+fn check_replies(seed: u64, setup: Setup<Config>) {
+    let mut load = Load::start(seed, setup);
+    while !load.clients.iter().all(Client::is_idle) {
+        load.wait_for_reply();
     }
-    pipeline
+    check_order(&load.clients.into_iter().map(|client| client.operations).collect::<Vec<_>>());
+}
+
+/// Crashes the node in the middle of the pipelines, and returns the operations of each client that precede the crash.
+fn crash_under_load(seed: u64, setup: Setup<Config>) -> Vec<Vec<Operation>> {
+    let keeps_replies = setup.config.durability == Durability::Sync;
+    let mut load = Load::start(seed, setup);
+    let delay_max_us = *load.simulation.workload().pick(&[100, 1000, 8000]).expect("there are delays");
+    let delay = Duration::from_micros(load.simulation.workload().below(delay_max_us));
+    load.simulation.run_for(delay);
+    crash(&mut load.simulation);
+    load.receive();
+    let Load { mut simulation, clients, keys, .. } = load;
+    simulation.restart(NODE);
+    let data = Connection::open(&mut simulation).ask(&mut simulation, &[read_all(0..keys)]);
+    clients.into_iter().map(|client| survivors(client.operations, data[0].items(), keeps_replies)).collect()
 }
 
 #[test]
-fn a_read_sees_the_earlier_writes_of_a_pipeline() {
-    for_seeds(160, run);
+fn concurrent_pipelines_have_a_serial_order() {
+    let durability = |seed| if seed % 5 < 2 { Durability::Sync } else { Durability::Memory };
+    for_seeds(48, |seed| check_replies(seed, setup(seed, durability(seed))));
+    assert!(fails(16, |seed| check_replies(seed, in_parallel(setup(seed, Durability::Memory)))));
 }
 
-/// One client writes ascending numbers, each to all keys at once. Another reads the keys in a pipeline, and checks that the numbers never
-/// decrease.
-fn run_pipelined_reads(seed: u64, setup: sim::Setup<dht::Config>, keys: [&str; 4]) {
+#[test]
+fn a_crash_keeps_a_prefix_of_concurrent_pipelines() {
+    let durability = |seed| if seed % 5 < 3 { Durability::Sync } else { Durability::Batch };
+    for_seeds(48, |seed| check_order(&crash_under_load(seed, setup(seed, durability(seed)))));
+    assert!(fails(48, |seed| crash_under_load(seed, in_parallel(setup(seed, Durability::Sync)))));
+}
+
+#[test]
+fn a_pipeline_shares_its_syncs() {
+    for (length, syncs_max) in [(40, 4), (1000, 40)] {
+        let config = Config { durability: Durability::Sync, has_data: true, ..config(Limits::default()) };
+        let mut simulation: Simulation<Dht> =
+            Simulation::new(1, always_spread(Setup::new(config).all_logs().cores(16).faults(Faults::none())));
+        let mut client = Connection::open(&mut simulation);
+        client.ask(&mut simulation, &[Request::command("SET first 1")]);
+        let before = simulation.counts().of("on_stored logged");
+        let writes: Vec<_> = (0..length).map(|key| Request::command(&format!("SET key{key} 1"))).collect();
+        assert_eq!(client.ask(&mut simulation, &writes), vec![Reply::ok(); length]);
+        let syncs = simulation.counts().of("on_stored logged") - before;
+        assert!((1..=syncs_max).contains(&syncs), "{length} writes took {syncs} syncs");
+    }
+}
+
+fn check_notifications(seed: u64, setup: Setup<Config>) {
+    const WRITES: usize = 80;
     let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
-    let [writer, mut reader] = [(); 2].map(|()| Connection::open(&mut simulation));
-    let write =
-        |number| Request::command(&format!("MSET {}", keys.map(|key| format!("{key} {number}")).join(" ")));
-    writer.send(&mut simulation, &(1..200).map(write).collect::<Vec<_>>());
-    let reads = keys.map(|key| Request::command(&format!("GET {key}")));
-    for _ in 0..50 {
-        let numbers: Vec<i64> = reader.ask(&mut simulation, &reads).iter().map(Reply::number).collect();
-        assert!(numbers.is_sorted(), "{numbers:?}");
-    }
+    let subscriber = simulation.client();
+    ask(&mut simulation, subscriber, "CONFIG SET notify-keyspace-events E$", "+OK\r\n");
+    ask(&mut simulation, subscriber, "SUBSCRIBE __keyevent@0__:set", ":1\r\n");
+    let draw = |number| match simulation.workload().below(12) {
+        0 => Request::command(&format!("MSET key{number}:0 1 key{number}:1 1")),
+        1 => Request::transaction(&[format!("SET key{number}:0 1")]),
+        _ => Request::command(&format!("SET key{number}:0 1")),
+    };
+    let writes: Vec<_> = (0..WRITES).map(draw).collect();
+    Connection::open(&mut simulation).ask(&mut simulation, &writes);
+    simulation.run_for(Duration::from_secs(1));
+    let received = String::from_utf8_lossy(&simulation.take_received(subscriber)).into_owned();
+    let numbers =
+        received.lines().filter_map(|line| line.strip_prefix("key")?.strip_suffix(":0")?.parse().ok());
+    assert_eq!(numbers.collect::<Vec<usize>>(), (0..WRITES).collect::<Vec<_>>());
 }
 
 #[test]
-fn only_a_strict_pipeline_executes_its_reads_in_order() {
-    // A write of two keys locks them one after the other, so that reads can fall in between.
-    let two_keys = ["a", "b", "a", "b"];
-    let setup = |seed, limits| racing_setup(seed, config(limits));
-    for_seeds(16, |seed| {
-        run_pipelined_reads(
-            seed,
-            setup(seed, Limits { pending_max: 1, ..Limits::default() }),
-            if seed < 8 { two_keys } else { ["a", "b", "c", "d"] },
-        )
-    });
-    assert!(fails(16, |seed| run_pipelined_reads(
-        seed,
-        crate::always_spread(setup(seed, Limits::default())),
-        two_keys
-    )));
+fn keyspace_notifications_keep_the_order_of_a_pipeline() {
+    let durability = |seed| if seed % 3 == 0 { Durability::Memory } else { Durability::Sync };
+    for_seeds(24, |seed| check_notifications(seed, setup(seed, durability(seed))));
+    assert!(fails(8, |seed| check_notifications(seed, in_parallel(setup(seed, Durability::Sync)))));
 }

@@ -317,12 +317,6 @@ impl Workload {
         ])
     }
 
-    /// Whether some key is an argument of both commands.
-    pub(crate) fn have_common_key(&self, one: &Command, other: &Command) -> bool {
-        let names = |command: &Command, key: &String| command.words().contains(&key.as_bytes());
-        self.keys.iter().flatten().any(|key| names(one, key) && names(other, key))
-    }
-
     /// Replaces each `$name` in a template with a random argument.
     pub(crate) fn expand(&mut self, template: &str) -> String {
         let words: Vec<String> = template.split(' ').map(|word| self.argument(word)).collect();

@@ -22,13 +22,11 @@ pub struct Request<'r> {
     /// The last word as a blob, if it is long. The word is in `words` too.
     pub blob: Option<&'r Blob>,
     pub database: u8,
-    /// The slot of the request's key. It is meaningful only if the request has exactly one key.
+    /// The slot of the request's first key.
     pub slot: Slot,
     /// The destination of the reply. Its ticket, which identifies a place in the connection's reply queue, is valid only after that place
     /// has been reserved.
     pub reply_to: ReplyTo,
-    /// An earlier request of the same client had no reply yet when this one was read.
-    pub is_pipelined: bool,
     pub tracking: RequestTracking,
 }
 
@@ -61,7 +59,6 @@ impl<'r> Request<'r> {
             database: 0,
             slot: Slot::default(),
             reply_to,
-            is_pipelined: false,
             tracking: RequestTracking::default(),
         }
     }
@@ -94,11 +91,10 @@ impl<'r> Request<'r> {
         header[22..24].copy_from_slice(&self.slot.number().to_le_bytes());
         header[28..30].copy_from_slice(&self.tracking.home.to_le_bytes());
         header[30..].copy_from_slice(&[self.tracking.tracks_reads.into(), self.tracking.is_no_loop.into()]);
-        header[24..28].copy_from_slice(&[
+        header[24..27].copy_from_slice(&[
             self.database,
             self.reply_to.format as u8,
             self.blob.is_some().into(),
-            self.is_pipelined.into(),
         ]);
         into.bytes.extend_from_slice(&header);
         for word in copied {
@@ -139,22 +135,13 @@ impl<'r> Decoded<'r> {
         let reply_to = reply_to(header);
         let command = &COMMANDS[usize::from(u16::from_le_bytes(field(header, 20)))];
         let slot = Slot::new(u16::from_le_bytes(field(header, 22)))?;
-        let is_pipelined = header[27] != 0;
         let tracking = RequestTracking {
             home: u16::from_le_bytes(field(header, 28)),
             tracks_reads: header[30] != 0,
             is_no_loop: header[31] != 0,
         };
-        let without_words = Request {
-            command,
-            words: &[],
-            blob,
-            database: header[24],
-            slot,
-            reply_to,
-            is_pipelined,
-            tracking,
-        };
+        let without_words =
+            Request { command, words: &[], blob, database: header[24], slot, reply_to, tracking };
         Some(Self { without_words, words: first..words.len() })
     }
 
@@ -181,6 +168,26 @@ pub fn for_each(buffer: &Buffer, mut visit: impl FnMut(&Request<'_>)) {
 pub fn with<R>(buffer: &Buffer, mut position: Mark, visit: impl FnOnce(&Request<'_>) -> R) -> Option<R> {
     let mut words = Vec::new();
     Decoded::next(buffer, &mut position, &mut words).map(|decoded| visit(&decoded.request(&words)))
+}
+
+/// Returns the slot of the request at `position`, if there is one.
+#[inline]
+pub fn slot_at(buffer: &Buffer, position: Mark) -> Option<Slot> {
+    let header = buffer.bytes[position.bytes..].first_chunk::<HEADER>()?;
+    Slot::new(u16::from_le_bytes(field(header, 22)))
+}
+
+/// Returns the database, the slot and the first argument of the request at `position`, unless that argument is missing or a blob.
+#[inline]
+pub fn key_at(buffer: &Buffer, position: Mark) -> Option<(u8, Slot, &[u8])> {
+    let (header, mut rest) = buffer.bytes[position.bytes..].split_first_chunk::<HEADER>()?;
+    let mut words = (0..u32::from_le_bytes(field(header, 16))).map_while(|_| {
+        let (length, after) = rest.split_first_chunk()?;
+        let word;
+        (word, rest) = after.split_at(u32::from_le_bytes(*length) as usize);
+        Some(word)
+    });
+    Some((header[24], slot_at(buffer, position)?, words.nth(1)?))
 }
 
 /// Returns the reply address of the first request, if there is one.

@@ -24,6 +24,8 @@ pub struct Limits {
     /// earlier request. At the limit, reading pauses until half of them are answered. A higher value hides more latency between cores; each
     /// request costs 32 bytes.
     pub pending_max: usize,
+    /// Whether the requests of a pipeline go to their cores in parallel, so that only those on the same key keep their order.
+    pub has_parallel_pipelines: bool,
     /// Replies are sent in order, so a finished reply is buffered while an earlier request is outstanding. When a connection has buffered
     /// this many bytes, the server pauses reading from it.
     pub buffered_max: usize,
@@ -71,6 +73,7 @@ impl Default for Limits {
             value_max: 16 * 1024 * 1024,
             request_max: 48 * 1024 * 1024,
             pending_max: 1024,
+            has_parallel_pipelines: false,
             buffered_max: 1024 * 1024,
             reply_max: 40 * 1024 * 1024,
             memory_max: 0,
@@ -92,8 +95,9 @@ impl Limits {
     /// Copies from `new` the limits that can change while the service runs.
     pub fn reload(&mut self, new: &Self) {
         let Self { key_max, value_max, request_max, pending_max, buffered_max, reply_max, .. } = *self;
-        let Self { databases, cluster_enabled, .. } = *self;
+        let Self { databases, cluster_enabled, has_parallel_pipelines, .. } = *self;
         *self = Self { key_max, value_max, request_max, pending_max, buffered_max, reply_max, ..*new };
         (self.databases, self.cluster_enabled) = (databases, cluster_enabled);
+        self.has_parallel_pipelines = has_parallel_pipelines;
     }
 }

@@ -4,7 +4,7 @@ use super::message::{KeyClaim, Refusal, ToBorrower};
 use crate::execution::locks::{Access, ClaimId};
 use crate::execution::outbox::Shipment;
 use crate::execution::scheduler::Stops;
-use crate::execution::transaction::{Attempt, Order, Purpose, Stop, Transaction};
+use crate::execution::transaction::{Attempt, Purpose, Stop, Transaction};
 use dht_data::config::keyspace_events::KeyspaceEvents;
 use machine::{CoreId, Metrics};
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ impl Borrower {
     pub(in crate::execution) fn accepts(&mut self, transaction: &Transaction) -> bool {
         let is_suitable = transaction.stops.len() >= STOPS_MIN
             && transaction.access != Access::Store
-            && matches!(transaction.purpose, Purpose::Commands | Purpose::Exec { .. });
+            && matches!(transaction.purpose, Purpose::Commands | Purpose::Run(..) | Purpose::Exec { .. });
         if is_suitable && self.backoff > 0 {
             self.backoff -= 1;
             return false;
@@ -106,9 +106,10 @@ impl Borrower {
             && (transaction.may_publish() || journal.notifications != KeyspaceEvents::default());
         let is_possible =
             transaction.epoch == stops.cluster.epoch() && !journal.is_following && !holds_events;
-        let (true, Order::Optimistic { began_at }) = (is_possible, transaction.order) else {
+        if !is_possible {
             return Some(Outcome::Travel(transaction));
-        };
+        }
+        let began_at = transaction.began_at;
         let id = ClaimId { began_at, borrower: stops.cluster.own_core(), number: self.next_number };
         self.next_number = self.next_number.wrapping_add(1);
         if !stops.data.is_holder() {
@@ -141,7 +142,6 @@ impl Borrower {
         let mut transaction = pending.transaction;
         if pending.has_given_up {
             self.fallbacks += 1;
-            // `began_at` must stay. Requests that were sent since then may still wait among the messages for this core.
             transaction.stops.retain(|stop| !stop.loans.is_empty());
             transaction.stops.sort_unstable_by_key(|stop| stop.core);
             return Outcome::Travel(transaction);

@@ -40,6 +40,4 @@ pub(crate) enum Refusal {
     HotSlot,
     /// The stores are locked, paused or elsewhere, or the node has become a follower.
     Unavailable,
-    /// A [pipelined write](crate::execution::pipelined_writes) may have overtaken an earlier request.
-    PipelinedWrite,
 }

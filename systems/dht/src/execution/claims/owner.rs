@@ -8,7 +8,6 @@ use crate::cluster::Cluster;
 use crate::execution::dataset::Dataset;
 use crate::execution::locks::{Access, ClaimId, Footprint, Locks, Parts};
 use crate::execution::outbox::{Outbox, Shipment};
-use crate::execution::pipelined_writes::PipelinedWrites;
 use crate::execution::transaction::Transaction;
 use machine::Slab;
 use machine::id::Key;
@@ -61,7 +60,6 @@ impl WaitingClaims {
 pub(in crate::execution) struct Owner<'a> {
     pub(crate) waiting: &'a mut WaitingClaims,
     pub(crate) locks: &'a mut Locks<Box<Transaction>>,
-    pub(crate) pipelined_writes: &'a PipelinedWrites,
     pub(crate) data: &'a mut Dataset,
     pub(crate) cluster: &'a Cluster,
     pub(crate) outbox: &'a mut Outbox,
@@ -176,11 +174,6 @@ impl Owner<'_> {
     }
 
     fn grant(&mut self, claim: KeyClaim, footprint: Footprint) {
-        let slots = &footprint.slots;
-        // Any other stop may have been locked earlier, so every stop checks.
-        if self.pipelined_writes.has_any_since(claim.id.began_at, slots.iter().copied()) {
-            return self.refuse(claim, Refusal::PipelinedWrite);
-        }
         let KeyClaim { id, mut stop, access, .. } = claim;
         stop.lock = Some(self.locks.grant_claim(id, access, footprint));
         self.waiting.youngest_granted = self.waiting.youngest_granted.max(Some(id));

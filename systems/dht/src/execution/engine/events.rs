@@ -23,6 +23,7 @@ impl Engine {
         match shipment {
             Shipment::Replies(replies) => return Some(replies),
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
+            Shipment::Run(run) => self.continue_run(run),
             Shipment::Transaction(transaction) => self.advance(transaction),
             Shipment::Common(common, source) => _ = self.adopt_common(*common, source),
             Shipment::KeyClaim(claim) => self.stops().owner().on_claim(claim),
@@ -220,8 +221,8 @@ impl Engine {
 
     /// Sends everything that is queued for `core`, and then `message`. It must be called between commands.
     pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
-        // Core 0 must not get a transaction's keys back in an earlier parcel than its effects, or it could log a later write first.
-        if core == SEQUENCER && self.outbox.has_release_for(core) {
+        // Core 0 must not get a transaction's keys or a pipeline in an earlier parcel than the effects, or it could log a later write first.
+        if core == SEQUENCER && self.outbox.has_dependent_work_for(core) {
             self.log.send_effects(&mut self.data.journal, &mut self.outbox);
         }
         self.outbox.send_in_order(core, message, cx);

@@ -11,11 +11,11 @@ use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::keyspace::export::ExportId;
 use dht_data::keyspace::stores::Stores;
-use machine::{CoreId, Instant};
+use machine::CoreId;
 
 impl Engine {
     /// On core 0, begins an export of all stores. The feed then gives `reader` the export's point and all later records.
-    pub(crate) fn export_with_feed(&mut self, reader: Reader, id: ExportId, now: Instant) {
+    pub(crate) fn export_with_feed(&mut self, reader: Reader, id: ExportId) {
         if !self.feed.has_readers() {
             // Delivery is causal, so every core records its effects before it can execute a command after the point.
             self.announce_feed(true);
@@ -23,7 +23,7 @@ impl Engine {
         self.feed.join(reader, id);
         match self.role.replica_mut() {
             Some(replica) => replica.directives.begin_export(id),
-            None => self.submit(Transaction::for_export(id, None, now, &self.cluster)),
+            None => self.submit(Transaction::for_export(id, None, &self.cluster)),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::execution::outbox::{ReplicaOfEvent, Shipment};
 use crate::execution::publishing::Deferred;
 use crate::execution::rearrangement::Rearrangement;
 use crate::execution::replies::{self, Header, Kind};
+use crate::execution::run::Span;
 use crate::execution::script_host::BUDGET;
 use crate::execution::transaction::{Attempt, Collected, Order, Purpose, Retry, Transaction};
 use crate::log::SEQUENCER;
@@ -23,6 +24,10 @@ use dht_data::keyspace::stores::Stores;
 use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::errors::StorageError;
 use machine::Parcel;
+
+/// Under a memory limit, the transaction of a run ends once the data have grown by this multiple of the size of its requests. A short
+/// request such as SETRANGE can need any amount of memory.
+const RUN_GROWTH_FACTOR: u64 = 2;
 
 impl Engine {
     /// Executes a transaction at its last stop, and then releases its locks on all cores that it has visited.
@@ -73,6 +78,7 @@ impl Engine {
                 let mut keyspace = self.data.keyspace_of(stores);
                 keyspace.end_waking(keyspace.key(key).in_database(database));
             }
+            Purpose::Run(_, span) => self.execute_part_of_run(transaction, stores, span),
             Purpose::Commands | Purpose::Exec { .. } if transaction.attempt == Attempt::OnThread => {
                 return self.move_to_thread(collected);
             }
@@ -99,20 +105,41 @@ impl Engine {
         self.ship_after_effects(Shipment::ReplicaOf(ReplicaOfEvent::Applied(batch)));
     }
 
+    /// Executes the requests for which a run has borrowed the keys. It leaves requests to the run as soon as they might get other results
+    /// than one by one, because the transaction was admitted only once, and has kept its keys from the waiters.
+    fn execute_part_of_run(&mut self, transaction: &mut Transaction, stores: &mut Stores, span: Span) {
+        if span == Span::Rest && transaction.check_admission().is_err() {
+            return;
+        }
+        let measure = |stores: &mut Stores| {
+            stores.measure();
+            stores.size().bytes
+        };
+        let growth_max = RUN_GROWTH_FACTOR * transaction.requests.len() as u64;
+        let bytes_max = self.memory.is_enabled().then(|| measure(stores) + growth_max);
+        loop {
+            let result = self.execute_and_reply(transaction, stores, &mut { BUDGET });
+            transaction.position = result.expect("a run has no scripts");
+            if transaction.position == transaction.requests.end()
+                || !self.scheduler.wakes.is_empty()
+                || self.scheduler.locks.is_paused
+                || bytes_max.is_some_and(|bytes_max| measure(stores) > bytes_max)
+            {
+                return;
+            }
+            self.count_for_inactive(transaction.home, 1);
+        }
+    }
+
     /// Executes the remaining atomic units of a transaction. A unit is one command or a whole EXEC. `is_first` is false if the transaction
     /// has returned from a pool thread.
     fn execute_rest(&mut self, mut collected: Collected, is_first: bool) {
-        let Collected { transaction, stores, .. } = &mut collected;
+        let Collected { transaction, stores, changes } = &mut collected;
         let mut budget = BUDGET;
         // `is_first` makes the loop run once even for an EXEC without commands, which still needs a reply.
         let mut is_pending = is_first || transaction.position != transaction.requests.end();
         while is_pending {
-            let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
-            let start = buffer.end();
-            let result = self.execute_unit(transaction, stores, &mut budget, &mut buffer);
-            self.send_replies(transaction, buffer, start);
-            self.serve_waiters(stores, Some(transaction));
-            match result {
+            match self.execute_and_reply(transaction, stores, &mut budget) {
                 Ok(next) => transaction.position = next,
                 Err((Retry::OnThread, _)) if transaction.has_all_stores() => {
                     return self.move_to_thread(collected);
@@ -127,7 +154,8 @@ impl Engine {
         }
         if transaction.blocks_client && !transaction.has_server_commands {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
-            if self.publisher.holds_events(&self.data) && transaction.may_publish() {
+            let has_notified = self.data.journal.changes != *changes && self.holds_notifications();
+            if has_notified || (self.publisher.holds_events(&self.data) && transaction.may_publish()) {
                 // Keep the client blocked until the log is durable. Otherwise its next request could publish on another core, and overtake
                 // the messages that are waiting on this core.
                 replies::write(header, self.log.held_replies(&self.data.journal, transaction.home), |_| ());
@@ -136,6 +164,21 @@ impl Engine {
             }
         }
         self.conclude(collected, None);
+    }
+
+    /// Executes one unit, sends its replies, and serves the waiters of the keys that it has changed.
+    fn execute_and_reply(
+        &mut self,
+        transaction: &Transaction,
+        stores: &mut Stores,
+        budget: &mut u64,
+    ) -> Result<Mark, Interrupted> {
+        let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
+        let start = buffer.end();
+        let result = self.execute_unit(transaction, stores, budget, &mut buffer);
+        self.send_replies(transaction, buffer, start);
+        self.serve_waiters(stores, Some(transaction));
+        result
     }
 
     fn execute_unit(
@@ -199,7 +242,8 @@ impl Engine {
         self.outbox.add_replies(transaction.home, buffer);
     }
 
-    /// Returns the borrowed keys and releases all locks. If a script was interrupted, the rest of the transaction starts again.
+    /// Returns the borrowed keys and releases all locks. If a script was interrupted, the rest of the transaction starts again. If the
+    /// transaction belongs to a run, the run continues.
     pub(super) fn conclude(
         &mut self,
         Collected { mut transaction, mut stores, changes }: Collected,
@@ -216,9 +260,14 @@ impl Engine {
         lock.into_iter().for_each(|lock| self.scheduler.locks.release(lock));
         if let Some((retry, script)) = retry {
             transaction.escalate(retry, script, &self.cluster);
-            self.continue_after_events(Deferred::Retry(transaction));
-        } else if transaction.order == Order::Strict {
+            return self.continue_after_events(Deferred::Retry(transaction));
+        }
+        if transaction.order == Order::Strict {
             self.outbox.ship_to_all(|| Shipment::EndStrictOrder);
+        }
+        if let Purpose::Run(mut run, _) = transaction.purpose {
+            run.skip(transaction.position);
+            self.pass_on(run, has_changed);
         }
     }
 }

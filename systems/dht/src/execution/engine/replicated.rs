@@ -80,7 +80,7 @@ impl Engine {
         if let Some(replica) = self.role.replica_mut() {
             replica.on_turn_end(self.settings.limits().snapshot_after, cx);
         }
-        if !self.is_order_strict()
+        if !(self.scheduler.is_order_strict() || self.rearrangement.is_parking())
             && let Role::Replica { state, replica, .. } = &mut self.role
         {
             let bytes_max = self.settings.small_bytes_max.unwrap_or(UNDELEGATED_BYTES_MAX);

@@ -18,12 +18,6 @@ use state::Slot;
 use state::table::EntryLocation;
 
 impl Engine {
-    /// Whether each client of this core is limited to one outstanding request.
-    #[inline]
-    pub(crate) fn is_order_strict(&self) -> bool {
-        self.scheduler.is_order_strict() || self.rearrangement.is_parking()
-    }
-
     /// Whether this core can execute a request on one key now.
     #[inline]
     pub(crate) fn can_execute(&self, request: &Request<'_>) -> bool {
@@ -52,9 +46,6 @@ impl Engine {
         self.surveys.record(request);
         let result = Reply::write(into, request.reply_to.format, |reply| {
             if command.has(WRITE | self.following.refused()) {
-                if request.is_pipelined {
-                    self.scheduler.pipelined_writes.record_keys(request);
-                }
                 self.admit_write(command.has(DENYOOM).then_some(|| request.bytes()))?;
             }
             let is_served = self.slots().serves(request.slot);
@@ -92,7 +83,6 @@ impl Engine {
         queued: &Queued,
         watched: &WatchedKeys,
         ReplyTo { conn, format, .. }: ReplyTo,
-        is_pipelined: bool,
         into: &mut Buffer,
     ) -> bool {
         let bytes = (queued.flags & DENYOOM != 0).then_some(|| queued.requests.len());
@@ -115,9 +105,6 @@ impl Engine {
         let length_max = into.charged_len() + EXEC_REPLY_MAX;
         request::for_each(&queued.requests, |request| {
             self.surveys.record(request);
-            if is_pipelined && request.command.has(WRITE) {
-                self.scheduler.pipelined_writes.record_keys(request);
-            }
             let result =
                 exec::execute_one(request, self.settings.limits(), &mut keyspace, format, length_max, into);
             result.err().inspect(|error| self.stats.failed(request.command, error));
@@ -127,10 +114,8 @@ impl Engine {
 
     /// Whether [`execute_script`](Self::execute_script) can be used for a request whose declared keys are in `slots`.
     pub(crate) fn can_execute_script(&self, request: &Request<'_>, slots: &[Slot]) -> bool {
-        // With several holders, a pipelined script needs a transaction, because only a transaction records the slots of its pipelined writes.
         self.can_execute_on(slots)
-            && (self.cluster.arrangement().data_cores == 1
-                || !(request.is_pipelined || self.scheduler.undeclared.contains(request)))
+            && (self.cluster.arrangement().data_cores == 1 || !self.scheduler.undeclared.contains(request))
     }
 
     /// Runs a script without a transaction, and appends its reply. The script can use any key that this core owns.

@@ -17,6 +17,16 @@ use machine::CoreId;
 use state::table::PREFETCH_MAX;
 
 impl Engine {
+    /// Prepares the transaction of a client of this core. Returns whether the client's further requests must wait for it.
+    pub(crate) fn mark_blocks_client(&self, transaction: &mut Transaction) -> bool {
+        let runs_at_once = transaction.stops[0].core == self.shard.core && self.can_execute_on(&[]);
+        // A transaction that is parked may get a route with several stops.
+        transaction.blocks_client = transaction.could_be_overtaken()
+            || self.rearrangement.is_parking()
+            || !(runs_at_once || self.settings.limits().has_parallel_pipelines);
+        transaction.blocks_client
+    }
+
     /// Starts a new transaction. It waits if the arrangement is about to change.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
         self.join_generation(&mut transaction);
@@ -45,14 +55,15 @@ impl Engine {
         }
     }
 
-    /// Prefetches the keys that the first shipments claim or return. Returns the number of shipments that it has covered.
-    pub(crate) fn prefetch_loans(&self, shipments: &Shipments) -> usize {
+    /// Prefetches the keys that the first shipments claim, return or use next. Returns the number of shipments that it has covered.
+    pub(crate) fn prefetch_shipments(&self, shipments: &Shipments) -> usize {
         let count = shipments.len().min(PREFETCH_MAX / 2);
         let loans = || shipments.range(..count).flat_map(Shipment::loans).take(PREFETCH_MAX);
         if loans().next().is_some() {
             loan::prefetch(loans(), &self.data.stores);
             loans().for_each(|loan| self.scheduler.locks.prefetch(loan.slot));
         }
+        self.prefetch_runs(shipments, count);
         count
     }
 
@@ -64,7 +75,7 @@ impl Engine {
     #[inline]
     fn join_generation(&self, transaction: &mut Transaction) {
         if self.role.is_replicated() {
-            self.migration_work.join_generation(transaction);
+            self.migration_work.join_generation(&mut transaction.generation);
         }
     }
 
@@ -87,7 +98,6 @@ impl Engine {
             }
             Arrival::StartAgain(transaction) => self.advance(transaction),
             Arrival::Queued => self.run_granted(),
-            Arrival::Left => {}
         }
     }
 
@@ -102,7 +112,7 @@ impl Engine {
                 }
                 Arrival::Ready(transaction) => self.use_stop(transaction),
                 Arrival::StartAgain(transaction) => self.advance(transaction),
-                Arrival::Queued | Arrival::Left => {}
+                Arrival::Queued => {}
             }
         }
         if !self.scheduler.locks.freed.is_empty() {
@@ -152,10 +162,7 @@ impl Engine {
     }
 
     pub(super) fn on_release(&mut self, release: Release, cx: &mut impl DhtContext) {
-        let Release { mut stop, access, now, has_changed, is_pipelined_write, follow_up } = release;
-        if is_pipelined_write {
-            stop.loans.iter().for_each(|loan| self.scheduler.pipelined_writes.record(loan.slot));
-        }
+        let Release { mut stop, access, now, has_changed, follow_up } = release;
         let returns_stores = stop.stores.is_some();
         self.adopt_time(now);
         if let Some(stores) = stop.stores.take() {

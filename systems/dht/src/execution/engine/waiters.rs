@@ -59,9 +59,6 @@ impl Engine {
         self.surveys.record(request);
         let mut admission = Ok(());
         if request.command.has(WRITE) {
-            if request.is_pipelined {
-                self.scheduler.pipelined_writes.record_keys(request);
-            }
             admission = self.admit_write(request.command.has(DENYOOM).then_some(|| request.bytes()));
         }
         let client = (self.shard.core, user, None);

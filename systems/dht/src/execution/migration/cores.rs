@@ -4,7 +4,6 @@ use super::shipment::{Instruction, MigrationShipment, Report};
 use crate::arrangement::Arrangement;
 use crate::execution::dataset::Dataset;
 use crate::execution::outbox::Outbox;
-use crate::execution::transaction::Transaction;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::timer::Timer;
@@ -42,10 +41,10 @@ pub(in crate::execution) struct MigrationWork {
 }
 
 impl MigrationWork {
-    /// Counts a transaction as running until it is dropped, unless it has begun on another core.
+    /// Counts a transaction or a run as running until it is dropped, unless it has begun on another core.
     #[inline]
-    pub(crate) fn join_generation(&self, transaction: &mut Transaction) {
-        transaction.generation.get_or_insert_with(|| self.generation.clone());
+    pub(crate) fn join_generation(&self, generation: &mut Option<Arc<()>>) {
+        generation.get_or_insert_with(|| self.generation.clone());
     }
 
     /// Carries out the next instruction, unless this core's stores are lent. Core 0 also passes the instruction on to the cores that it

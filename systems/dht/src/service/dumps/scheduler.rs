@@ -214,7 +214,7 @@ impl Scheduler {
             self.rewrites.on_began();
         }
         let id = ExportId::of_dump(cx.core(), self.last_number);
-        let writer = Writer::begin(id, self.settings.directory.clone(), plan, engine, cx);
+        let writer = Writer::begin(id, self.settings.directory.clone(), plan, engine);
         let is_requested = !waiters.is_empty();
         self.current = Some(Current { writer, began_at: cx.now(), waiters, is_requested, writes_rdb_file });
     }

@@ -88,10 +88,9 @@ impl Writer {
         directory: Arc<dyn DumpDirectory>,
         plan: DumpPlan,
         engine: &mut Engine,
-        cx: &impl DhtContext,
     ) -> Self {
         let failure = incompleteness(engine).map(str::to_owned);
-        engine.submit(Transaction::for_export(id, None, cx.now(), &engine.cluster));
+        engine.submit(Transaction::for_export(id, None, &engine.cluster));
         Self {
             id,
             directory,
