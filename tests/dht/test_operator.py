@@ -133,10 +133,9 @@ class Operator:
 
     def run_tool(self, script, patterns):
         files = [path for pattern in patterns for path in self.ours.path.glob(pattern) if path.is_file()]
-        to = self.ours.path.with_name("tool")
+        to = self.ours.path.with_name(f"tool-{self.random.getrandbits(64)}")
         if names := [path.relative_to(self.ours.path) for path in files]:
             run_tool(script, self.ours, to, names)
-            shutil.rmtree(to)
 
     def back_up_with_tools(self):
         """Runs every tool on Redis's files while dht runs, or on any files after a crash."""
@@ -290,7 +289,7 @@ class Operator:
                 self.write()
             step()
             self.check()
-            self.ours.settle().remove("set-aside-*")
+            self.ours.settle().remove("set-aside-*", "../tool-*")
 
 
 @contextlib.contextmanager

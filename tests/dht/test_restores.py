@@ -178,6 +178,12 @@ def test_a_new_length_of_the_servers_own_file_is_no_restore(tmp_path, settings, 
     assert volume.ask("GET", "key") == b"new"
 
 
+def test_an_emptied_base_does_not_empty_the_server(tmp_path):
+    volume, _ = with_backup(tmp_path, *APPENDONLY)
+    loaded_file(volume.stop()).write_bytes(b"")
+    assert value(volume) == b"new" and "is missing" in volume.log()
+
+
 def test_touching_the_dump_of_a_stopped_server_restores_it(tmp_path):
     volume, _ = with_backup(tmp_path / "data")
     volume.kill()

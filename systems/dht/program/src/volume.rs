@@ -150,7 +150,12 @@ fn review(replacement: Replacement<'_>) -> Result<Option<Record>, ExitError> {
     record.iter().try_for_each(|record| ownership::check_names(record, log.0, settings))?;
     let is_member =
         config.is_cluster_member() || record.as_ref().is_some_and(|record| record.was_cluster_member);
-    let copy = Marker::of_copy(log).filter(|_| !is_member);
+    let copy = Marker::of_copy(log);
+    if copy.is_some() {
+        // New writes must not be acknowledged on top of a log that is only in the page cache.
+        durable::try_sync_all(log.files().chain(log.eras()));
+    }
+    let copy = copy.filter(|_| !is_member);
     copy.iter().try_for_each(|marker| copies::separate_leftovers(marker, log))?;
     if let Some(record) = &mut record {
         restore::load_if_restored(record, replacement)?;

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Replaces a file of `directory` atomically with the contents that `write` produces.
 pub(super) fn replace(
@@ -21,6 +21,12 @@ pub(super) fn replace(
 
 pub(super) fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
+}
+
+/// Syncs the files and directories that another program has written. A later read of any of them reports its errors.
+pub(super) fn try_sync_all(paths: impl Iterator<Item = PathBuf>) {
+    // Opening a pipe would block.
+    paths.filter(|path| path.is_file() || path.is_dir()).for_each(|path| drop(sync(&path)));
 }
 
 /// Creates a private directory. An existing one keeps its permissions, because a backup job may run as another user.

@@ -11,7 +11,7 @@ use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use dht::dumps::LogMark;
 use serde::{Deserialize, Serialize};
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 use std::{fs, io};
 
@@ -78,13 +78,7 @@ impl Record {
         let mut record = Self::default();
         record.set_mark(mark);
         record.begin_run(settings);
-        for file in RedisFile::find(directory, settings) {
-            // Neither Redis nor `cp` need have synced the file, and after a power cut it would look like another one.
-            let parts = file.parts().unwrap_or_default();
-            let paths = parts.iter().map(PathBuf::as_path).chain([file.path()]).filter(|path| path.is_file());
-            paths.chain(file.path().parent()).for_each(|path| drop(durable::sync(path)));
-            record.adopt(&file);
-        }
+        RedisFile::find(directory, settings).iter().for_each(|file| record.adopt(file));
         record
     }
 
@@ -158,6 +152,9 @@ impl Record {
 
     /// Makes `file` the only known file of its kind.
     pub(super) fn adopt(&mut self, file: &RedisFile) {
+        // Neither Redis nor `cp` need have synced the file, and after a power cut it would look like another one.
+        let others = file.path().ancestors().take(2).map(Path::to_owned);
+        durable::try_sync_all(file.parts().unwrap_or_default().into_iter().chain(others));
         let (known, sightings) = self.entry_mut(Kind::of(file));
         // A known fingerprint stays, because it leaves out the appended bytes, which a power cut may still take away.
         let previous = known.drain(..).find(|known| has_contents(file, known));

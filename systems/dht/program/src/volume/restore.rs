@@ -3,7 +3,7 @@
 use super::ownership;
 use super::record::{Kind, Record};
 use super::replacement::Replacement;
-use super::sighting::filled_parts;
+use super::sighting::{filled_parts, is_rdb};
 use super::verdict::{Reason, Situation, Verdict};
 use crate::exchange::import::redis_files::RedisFile;
 use cli::process::logs::{self, Level};
@@ -72,9 +72,13 @@ pub(super) fn load_if_restored(record: &mut Record, replacement: Replacement<'_>
 
 /// Whether `file` is what remains of append-only files after a deletion, or after a crash during the first dump.
 fn is_remnant(file: &RedisFile, record: &Record) -> bool {
+    let filled = filled_parts(file);
     let (present, missing): (Vec<_>, Vec<_>) =
-        filled_parts(file).into_iter().partition(|path| path.symlink_metadata().is_ok());
+        filled.iter().partition(|path| path.symlink_metadata().is_ok());
+    let is_emptied =
+        filled.is_empty() && file.parts().is_ok_and(|parts| parts.iter().any(|path| is_rdb(path)));
     file.path().symlink_metadata().is_err()
+        || (is_emptied && !file.is_snapshot())
         || (!missing.is_empty() && present.iter().all(|path| record.knows_part(path)))
 }
 

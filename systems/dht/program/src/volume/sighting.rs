@@ -5,7 +5,7 @@ use super::stamp::Stamp;
 use crate::exchange::import::redis_files::RedisFile;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, Metadata};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Separates the fingerprints of the parts of append-only files.
 pub(super) const SEPARATOR: &str = ", ";
@@ -33,6 +33,10 @@ pub(super) fn filled_parts(file: &RedisFile) -> Vec<PathBuf> {
     parts
 }
 
+pub(super) fn is_rdb(part: &Path) -> bool {
+    part.extension().is_some_and(|kind| kind == "rdb")
+}
+
 pub(super) fn fingerprint_of(file: &RedisFile) -> String {
     let of_part = |path: &PathBuf| fingerprint(path).unwrap_or_else(|| "unreadable".to_owned());
     filled_parts(file).iter().map(of_part).collect::<Vec<_>>().join(SEPARATOR)
@@ -41,9 +45,8 @@ pub(super) fn fingerprint_of(file: &RedisFile) -> String {
 /// Whether `file` has the `known` fingerprint. The bytes that follow a dump in its file do not count, because dht appends its commands
 /// there without syncing them. Redis appends only to files of its own.
 pub(super) fn has_contents(file: &RedisFile, known: &str) -> bool {
-    let is_dump = |path: &PathBuf| file.is_snapshot() || path.extension().is_some_and(|kind| kind == "rdb");
     known == fingerprint_of(file)
-        || matches!(&filled_parts(file)[..], [dump] if is_dump(dump) && begins_with(dump, known))
+        || matches!(&filled_parts(file)[..], [dump] if (file.is_snapshot() || is_rdb(dump)) && begins_with(dump, known))
 }
 
 /// Returns the metadata of the parts, and then of the manifest if there is one.
