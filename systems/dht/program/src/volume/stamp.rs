@@ -20,7 +20,8 @@ pub(super) struct Identity {
 
 impl Identity {
     pub(super) fn of(file: &Metadata) -> Self {
-        Self { inode: file.ino(), birth_ns: unix_ns(file.created()) }
+        // A file system may report 0 for a birth time that it does not know.
+        Self { inode: file.ino(), birth_ns: unix_ns(file.created()).filter(|time| *time > 0) }
     }
 
     pub(super) fn matches(self, file: &Metadata) -> bool {
