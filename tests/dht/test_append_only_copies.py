@@ -1,30 +1,51 @@
-"""With `appendonly yes`, a backup job copies `appendonlydir`. dht appends nothing to those files, yet a copy is never silently old."""
+"""With `appendonly yes`, a backup job copies `appendonlydir`. Redis must find the data of dht in that copy."""
 
-import os
+import contextlib
+import fcntl
+import itertools
 import shutil
+import signal
 import time
 
 import pytest
 from support.ports import claim
 from support.programs import DHT
-from support.redis_server import installed
+from support.redis_server import Redis, installed
 from support.resp import Wire
 from support.timeouts import STABLE_ELECTIONS
 from support.waiting import until
 
+from dht.background import repeating
+from dht.contents import ask_all
 from dht.volumes import Volume
+from dht.workload import check_same, commands_of, episodes, run
 
 SETTINGS = ["--appendonly", "yes", "--save", ""]
 STOP_REWRITES = ["CONFIG", "SET", "auto-aof-rewrite-percentage", 0]
-REWRITE_DELAY_SECONDS = 30 * 60
+
+
+def copy_files(volume, folder):
+    shutil.copytree(volume.path / "appendonlydir", folder / "appendonlydir", ignore=shutil.ignore_patterns("temp-*"))
+    return Volume(folder, *SETTINGS)
 
 
 def in_copy(volume, folder):
     """Copies the append-only files, and returns the value that Redis loads from them."""
-    shutil.copytree(volume.path / "appendonlydir", folder / "appendonlydir", ignore=shutil.ignore_patterns("temp-*"))
-    copy = Volume(folder, *SETTINGS).start(installed())
-    with copy.process:
+    with (copy := copy_files(volume, folder).start(installed())).process:
         return copy.ask("GET", "key")
+
+
+def base_of(volume):
+    [base] = until(lambda: list(volume.path.glob("appendonlydir/*.base.rdb")), "a base")
+    return base
+
+
+def await_append(volume, writer=None):
+    """Sets `key` to a new value, and returns it once it has been appended to the files of `volume`."""
+    value = b"%d" % time.time_ns()
+    assert (writer or volume).ask("SET", "key", value) == b"OK"
+    until(lambda: value + b"\r\n" in base_of(volume).read_bytes(), "the append")
+    return value
 
 
 def in_backup(volume, folder):
@@ -71,16 +92,119 @@ def test_the_procedure_waits_until_a_failing_rewrite_has_succeeded(tmp_path):
     assert in_copy(volume.settle(), tmp_path / "copy") == b"current"
 
 
-def test_files_that_lack_a_write_are_rewritten_in_time_even_across_a_kill(tmp_path):
-    killed = Volume(tmp_path / "killed", *SETTINGS).start().settle().write("SET", "key", "late").kill()
-    # In a copy of the volume that has lost its times, new times are no restore.
-    volume = Volume(shutil.copytree(killed.path, tmp_path / "data", copy_function=shutil.copy), *SETTINGS)
-    written_at = time.time() - REWRITE_DELAY_SECONDS + 2
-    for part in volume.path.glob("appendonlydir/*"):
-        os.utime(part, (written_at, written_at))
-    [base] = volume.start().path.glob("appendonlydir/*.base.rdb")
-    until(lambda: b"late" in base.read_bytes(), "the rewrite")
-    assert not volume.dump.exists() and volume.info("rdb_saves") == "0"
+def test_a_copy_has_exactly_the_data_after_random_requests(tmp_path, monkeypatch, reference, full):
+    monkeypatch.setenv("RINGWISE_TEST_CPUS", "16")
+    options = ["--cores", "0-15", "--spread", "always", "--max-value", "64kb"]
+    volume = Volume(tmp_path / "data", *SETTINGS, "--auto-aof-rewrite-percentage", 0, own_options=options).start()
+    first_base = base_of(volume.settle()).stat().st_ino
+    with Redis(reference.program) as redis:
+        known = commands_of(redis.resp)
+    for seed in range(10 if full else 1):
+        for episode in episodes(volume.resp, known, seed):
+            await_append(volume)
+            copy = copy_files(volume, tmp_path / episode)
+            with copy.start(reference.program).process:
+                check_same(volume.resp, copy.resp, episode)
+            shutil.rmtree(copy.path)
+    # Every change has been translated, and none has needed a rewrite.
+    assert base_of(volume).stat().st_ino == first_base
+
+
+def test_dht_restores_a_copy_with_commands(tmp_path):
+    volume = Volume(tmp_path / "data", *SETTINGS, own_options=["--max-value", "64kb"]).start().settle()
+    for episode in episodes(volume.resp, commands_of(volume.resp)):
+        if episode.startswith(("stream", "rare")):
+            await_append(volume)
+            with (copy := copy_files(volume, tmp_path / episode).start()).process:
+                check_same(volume.resp, copy.resp, episode)
+
+
+def test_copies_during_rewrites_have_every_write_once(tmp_path):
+    volume = Volume(tmp_path / "data", *SETTINGS).start().settle().fill(300, 10_000)
+    numbers = itertools.count()
+
+    def push():
+        number = next(numbers)
+        run(volume.resp, [["MULTI"], ["RPUSH", "one", number], ["SELECT", 1], ["RPUSH", "other", number], ["EXEC"]])
+
+    with repeating(push, lambda: volume.ask("SAVE")):
+        for number in range(8):
+            acknowledged = volume.ask("LLEN", "one")
+            volume.ask("SET", "key", marker := b"marker %d" % number)
+            folders = (tmp_path / f"{number}-{attempt}" for attempt in itertools.count())
+            until(lambda: in_copy(volume, copy := next(folders)) == marker and has_prefix(copy, acknowledged), "a copy")
+
+
+def has_prefix(folder, least):
+    with (copy := Volume(folder, *SETTINGS).start(installed())).process, Wire(copy.resp) as wire:
+        one, _, other = ask_all(wire, [["LRANGE", "one", 0, -1], ["SELECT", 1], ["LRANGE", "other", 0, -1]])
+    assert one == other == [b"%d" % number for number in range(len(one))] and len(one) >= least
+    return True
+
+
+def test_files_that_have_grown_are_rewritten(tmp_path):
+    volume = Volume(tmp_path / "data", *SETTINGS, "--auto-aof-rewrite-min-size", "1mb").start().settle()
+    run(volume.resp, [["SET", "filler", "v" * 10_000]] * 50)
+    await_append(volume)
+    assert base_of(volume).stat().st_size > 500_000
+    run(volume.resp, [["SET", "filler", "v" * 10_000]] * 60)
+    until(lambda: base_of(volume).stat().st_size < 200_000, "the rewrite")
+    assert await_append(volume) == in_copy(volume, tmp_path / "copy") and "no effect" not in volume.log()
+
+
+@pytest.mark.parametrize("damage", [b"", b"*3\r\n$3\r\nSE", bytes(4096), None], ids=["none", "torn", "zeros", "short"])
+def test_the_files_are_right_again_after_a_crash(tmp_path, damage):
+    volume = Volume(tmp_path / "data", *SETTINGS).start().settle()
+    before = base_of(volume).read_bytes()
+    await_append(volume)
+    volume.write("SET", "key", "acknowledged").kill()
+    with base_of(volume).open("ab") as base:
+        base.truncate(len(before) + 5) if damage is None else base.write(damage)
+    assert volume.start().ask("GET", "key") == b"acknowledged"
+    assert in_copy(volume.settle(), tmp_path / "first") == b"acknowledged"
+    assert await_append(volume) == in_copy(volume, tmp_path / "second")
+    assert not volume.dump.exists() and not list(volume.path.glob("set-aside-*"))
+
+
+def test_deleted_files_are_written_again(tmp_path):
+    volume = Volume(tmp_path / "data", *SETTINGS).start().settle().remove("appendonlydir")
+    volume.write("SET", "key", "current")
+    until(lambda: (volume.path / "appendonlydir/appendonly.aof.manifest").exists(), "the rewrite")
+    assert in_copy(volume.settle(), tmp_path / "copy") == b"current"
+
+
+def test_files_that_are_restored_before_the_stop_are_left_alone(tmp_path):
+    volume = Volume(tmp_path / "data", *SETTINGS).start().settle()
+    value = await_append(volume)
+    backup = copy_files(volume, tmp_path / "backup")
+    volume.save().remove("appendonlydir")
+    shutil.copytree(backup.path / "appendonlydir", volume.path / "appendonlydir")
+    volume.write("SET", "key", "unwanted")
+    until(lambda: volume.info("aof_last_bgrewrite_status") == "err", "the refusal")
+    assert volume.redis_files().items() >= backup.redis_files().items()
+    assert volume.stop().start().ask("GET", "key") == value
+
+
+def test_a_stalled_file_delays_no_write_and_is_replaced(tmp_path):
+    volume = Volume(tmp_path / "data", *SETTINGS, "--auto-aof-rewrite-percentage", 0, own_options=()).start().settle()
+    # While a process holds a lease on a file, opening that file for writing blocks.
+    with base_of(volume).open() as base, ignoring(signal.SIGIO):
+        fcntl.fcntl(base, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+        for _ in range(20):
+            run(volume.resp, [["SET", "filler", "v" * 1_000_000]] * 5)
+        volume.write("SET", "key", "current")
+    # The server has dropped the writes that exceeded its queue, so it must rewrite the file.
+    folders = (tmp_path / str(attempt) for attempt in itertools.count())
+    until(lambda: base_of(volume).stat().st_size < 1_000_000 and in_copy(volume, next(folders)) == b"current", "a copy")
+
+
+@contextlib.contextmanager
+def ignoring(number):
+    previous = signal.signal(number, signal.SIG_IGN)
+    try:
+        yield
+    finally:
+        signal.signal(number, previous)
 
 
 @pytest.mark.parametrize("earlier", [[], ["--appendonly", "yes"]], ids=["missing", "outdated"])
@@ -90,7 +214,7 @@ def test_turning_appendonly_on_at_a_start_makes_the_files_current(tmp_path, earl
     assert in_copy(Volume(tmp_path / "data", *SETTINGS).start().settle(), tmp_path / "copy") == b"current"
 
 
-def test_a_follower_makes_its_own_files_current(tmp_path):
+def test_each_node_of_a_cluster_keeps_its_own_files_current(tmp_path):
     options = [*SETTINGS, *STABLE_ELECTIONS, "--key-file", tmp_path / "key", "--frame-port=0", "--metrics-port=0"]
     link = claim()
     leader = Volume(tmp_path / "leader", *options, "--link-port", link).start()
@@ -98,9 +222,9 @@ def test_a_follower_makes_its_own_files_current(tmp_path):
     follower.start()
     until(lambda: leader.ask("SET", "key", "first") == b"OK", "a leader")
     until(lambda: follower.ask("GET", "key") == b"first", "the follower")
-    follower.settle()
-    leader.ask("SET", "key", "second")
-    until(lambda: in_backup(follower, tmp_path / str(time.time_ns())) == b"second", "the write in a backup")
+    until(lambda: in_copy(follower, tmp_path / str(time.time_ns())) == b"first", "the follower's files")
+    for name, node in [("of leader", leader), ("of follower", follower)]:
+        assert await_append(node, leader) == in_copy(node, tmp_path / name)
 
 
 def test_a_failing_rdb_file_does_not_hold_up_the_rewrite(tmp_path):
@@ -128,3 +252,4 @@ def test_the_backup_of_a_replica_is_current_or_stays_in_progress(tmp_path, share
         assert replica.save().info("aof_rewrite_in_progress") == "1" and "its primary seems to use" in replica.log()
     else:
         assert in_backup(replica, tmp_path / "copy") == b"current"
+        assert await_append(replica, primary) == in_copy(replica, tmp_path / "later")

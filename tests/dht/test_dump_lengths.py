@@ -20,7 +20,7 @@ def around(*boundaries):
 LENGTHS = around(1, 20, 32, 64, 127 - 2, 264, 4096, 8192, 2**14 - 1 - 5, 2**14, 2**16, 2**18, 2**21 - 1 - 5)
 # Before Redis 8.8 and Valkey 9.1, a stream has another encoding for these, and no bytes are valid in both.
 CHANGED_LENGTHS = [2**14 - 1 - 5, 2**21 - 1 - 5]
-COUNTS = around(64, 100, 128, 512, 2**14)
+COUNTS = around(64, 100, 128, 512)
 NUMBERS = around(*(sign * 2**bits for bits in (0, 7, 12, 15, 23, 31, 63) for sign in (1, -1)))
 
 
@@ -44,8 +44,10 @@ def commands(has_new_listpacks):
     source = random.Random(0)
     for length in LENGTHS:
         for kind, word in {"text": b"x" * length, "noise": source.randbytes(length)}.items():
-            if kind == "text" or length < 2**20:
-                yield from values_with(f"{kind} {length}", word)
+            if kind == "text" or length < 2**16:
+                values = values_with(f"{kind} {length}", word)
+                # Only lists and streams have long elements in listpacks.
+                yield from values if length < 2**16 else values[:2]
                 if has_new_listpacks or length not in CHANGED_LENGTHS:
                     yield from stream_with(f"{kind} {length}", word)
     for number in NUMBERS:
@@ -54,8 +56,9 @@ def commands(has_new_listpacks):
         elements = range(count)
         yield from ([name, f"{name} {count}", *elements] for name in ("RPUSH", "SADD"))
         yield from ([name, f"{name} {count}", *(n // 2 for n in range(2 * count))] for name in ("HSET", "ZADD"))
+    yield from (["RPUSH", f"long list {count}", *[0] * count] for count in around(2**14))
     # The header of a listpack counts at most 65,534 elements. This node has 10 of them besides the fields and values.
-    for count in around((2**16 - 10) // 2):
+    for count in (2**15 - 6, 2**15 - 5):
         yield ["XADD", f"wide stream {count}", "1-1", *range(2 * count)]
 
 

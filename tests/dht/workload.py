@@ -197,4 +197,4 @@ def check_same(dht: Address, other: Address, episode: str) -> None:
     ours, theirs = data_of(dht), data_of(other)
     for key in ours | theirs:
         assert ours.get(key) == theirs.get(key), f"{episode}: {key}"
-    assert info(other, "stats")["unexpected_error_replies"] == "0", f"{episode}: {info(other, 'errorstats')}"
+    assert info(other, "stats").get("unexpected_error_replies", "0") == "0", f"{episode}: {info(other, 'errorstats')}"

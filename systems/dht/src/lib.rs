@@ -88,7 +88,9 @@ pub use service::Dht;
 
 /// Types for writing RDB dumps when `dht` replaces Redis.
 pub mod dumps {
-    pub use crate::config::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals};
+    pub use crate::config::dumps::{
+        AppendOnlySizes, DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals,
+    };
     pub use crate::log::marks::MarkReader;
     pub use dht_data::rdb::write::file::DUMP_FIELD;
 }

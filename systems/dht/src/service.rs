@@ -64,7 +64,7 @@ use blocking::Polls;
 use broadcasts::Broadcasts;
 use dht_data::config::Durability;
 use dht_data::keyspace::export::ExportId;
-use dumps::{DUMP_WORK, Dumps};
+use dumps::{APPEND_WORK, DUMP_WORK, Dumps};
 use exports::Exports;
 use idle_cores::Activity;
 use key_transfers::KeyTransfers;
@@ -242,6 +242,10 @@ impl Service for Dht {
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
         self.on_event(cx, |core, cx| match ticket {
             ACL_FILE_WORK => acl_commands::on_file_work_done(result, &mut core.clients, &mut core.engine, cx),
+            APPEND_WORK => {
+                let scheduler = core.dump_scheduler.as_mut().expect("only the scheduler appends");
+                scheduler.on_appended(result, &mut core.engine, cx)
+            }
             DUMP_WORK => core.dump_writer().expect("a dump ends after its work").on_work_done(result),
             _ => core.engine.on_work_done(ticket, result, cx),
         });
@@ -366,7 +370,7 @@ impl Dht {
             Timer::LastDump => clients
                 .close_matching(|session| !session.awaits_exit || session.has_requests_at_shutdown(), cx),
             Timer::ExportCheck => self.exports.on_timer(clients, cx),
-            Timer::PrimaryLink | Timer::PrimaryBatch => {}
+            Timer::Append | Timer::PrimaryLink | Timer::PrimaryBatch => {}
             Timer::Pause => self.set_pause(None, cx),
             Timer::KeyTransfers => self.end_due_key_transfers(cx),
             Timer::Polls => self.polls.on_timer(engine, cx),

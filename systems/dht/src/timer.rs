@@ -75,10 +75,12 @@ pub(crate) enum Timer {
     DumpStall,
     /// Closes the clients that would delay the last dump until the time for the shutdown is over.
     LastDump,
+    /// Wakes core 0, so that it appends to the append-only files at the end of the turn.
+    Append,
 }
 
 impl Timer {
-    const ALL: [Self; 34] = [
+    const ALL: [Self; 35] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -113,6 +115,7 @@ impl Timer {
         Self::DumpDue,
         Self::DumpStall,
         Self::LastDump,
+        Self::Append,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

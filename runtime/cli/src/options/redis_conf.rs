@@ -191,7 +191,11 @@ pub(super) fn options(
             | "cluster-announce-ip"
             | "cluster-announce-hostname"
                 if value.is_empty() => {}
-            "appendonly" | "appendfsync" | "save" => {}
+            "appendonly"
+            | "appendfsync"
+            | "save"
+            | "auto-aof-rewrite-percentage"
+            | "auto-aof-rewrite-min-size" => {}
             // Valkey also has a `log-format` setting. These two of its values do not exist in dht, so they are ignored.
             "log-format" if matches!(&*word, "legacy" | "logfmt") => ignored.push(name),
             "log-format" => option(&name, &word),

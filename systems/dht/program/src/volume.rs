@@ -8,7 +8,7 @@
 //!    ([`verdict`]). Apart from that, only the short log of a [copy](copies) is ever replaced.
 //! 3. **Whatever is replaced is [set aside](aside) and reported**, except for the server's own earlier dumps.
 //! 4. **If the server cannot tell which data are wanted, it refuses to start**, and names the remedies.
-//! 5. **`dump.rdb` is written when Redis would write it, and the append-only files are never silently old** ([`dump_files`], and
+//! 5. **`dump.rdb` is written when Redis would write it, and the append-only files follow the log** ([`dump_files`], and
 //!    `service::dumps` in the crate `dht`).
 
 mod append_only;

@@ -2,6 +2,7 @@
 //! stores it, because the service touches no files.
 
 use core::fmt::{self, Debug, Display};
+use core::ops::RangeInclusive;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::WallTime;
 use std::io;
@@ -18,8 +19,6 @@ pub struct DumpSettings {
     pub is_append_only: bool,
     /// If the log may have writes that the existing dump lacks, the time of that dump.
     pub outdated_since: Option<WallTime>,
-    /// The same for the append-only files. Missing files have the time zero.
-    pub append_only_outdated_since: Option<WallTime>,
     /// The paths that CONFIG GET reports.
     pub parameters: Vec<(&'static str, String)>,
 }
@@ -29,11 +28,27 @@ pub trait DumpDirectory: Debug + Send + Sync + RefUnwindSafe {
     /// Begins a dump under a temporary name. The service calls this method and [`DumpFile`] on a pool thread, for one dump at a time.
     fn create(self: Arc<Self>, plan: DumpPlan) -> io::Result<Box<dyn DumpFile>>;
 
+    /// Appends Redis's commands to the append-only files. The commands continue every dump whose number is in `dumps`, so they are also
+    /// kept for such a dump if it is still being written. Returns `None` if the files do not have the commands.
+    ///
+    /// The service calls this method on a pool thread, possibly while another one writes a dump.
+    ///
+    /// # Errors
+    /// After an error, nothing more is appended to these files.
+    fn append(&self, commands: &[u8], dumps: RangeInclusive<u64>) -> io::Result<Option<AppendOnlySizes>>;
+
     /// Returns the choice of `shutdown-on-sigterm` or `shutdown-on-sigint` for the signal that has stopped the server, if it makes one.
     fn saves_at_signal(&self) -> Option<bool>;
 
     /// Notes that the stop needs a dump, so that the program fails unless one is committed.
     fn expect_last_dump(&self);
+}
+
+/// The size in bytes of the append-only files after their last rewrite, and their current size.
+#[derive(Clone, Copy, Debug)]
+pub struct AppendOnlySizes {
+    pub rewritten: u64,
+    pub current: u64,
 }
 
 /// An unfinished dump. Dropping it keeps the previous dump.
@@ -54,6 +69,8 @@ pub trait DumpFile: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 /// The circumstances of one dump.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DumpPlan {
+    /// A later dump of this process has a greater number.
+    pub number: u64,
     /// The place in the log whose state the dump has. A replicated node has none.
     pub mark: Option<LogMark>,
     /// The process exits after this dump.
@@ -64,6 +81,8 @@ pub struct DumpPlan {
     pub is_append_only: bool,
     /// Only the append-only files are replaced, because Redis would not write the RDB file now.
     pub keeps_rdb_file: bool,
+    /// The dump is a rewrite that no client has requested.
+    pub is_automatic_rewrite: bool,
     /// The node follows a Redis server, which may be running in the same directory.
     pub follows_primary: bool,
 }

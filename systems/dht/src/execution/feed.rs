@@ -32,7 +32,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>() + if let Self::Record(effects) = self { effects.len() } else { 0 }
     }
 }

@@ -1,6 +1,7 @@
 //! Keeps the [dump](crate::config::dumps) of a server in Redis's place current. This file has the part of every core: it passes
 //! requests to the [`Scheduler`] on core 0, counts unsaved changes, and slows its clients down if they outrun the dump.
 
+mod appender;
 mod rewrites;
 mod scheduler;
 mod writer;
@@ -16,6 +17,7 @@ use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::stats::info::SnapshotInfo;
 use crate::timer::Timer;
+pub(super) use appender::APPEND_WORK;
 use core::time::Duration;
 use dht_data::commands::server_command::SnapshotRequest;
 use dht_data::config::parameters;

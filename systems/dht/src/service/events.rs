@@ -110,7 +110,11 @@ impl Dht {
     }
 
     /// Lets the readers of the feed take the events that the previous phase has committed.
-    fn forward_feed(&mut self, _cx: &mut impl DhtContext) {}
+    fn forward_feed(&mut self, cx: &mut impl DhtContext) {
+        if let Some(scheduler) = &mut self.dump_scheduler {
+            scheduler.appender.advance(&mut self.engine.feed, cx);
+        }
+    }
 
     /// Applies the users, the settings and the role to the clients. On a replicated node, the previous phase has applied log entries, which
     /// can change all three.

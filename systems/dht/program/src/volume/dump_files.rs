@@ -1,8 +1,10 @@
-//! Keeps Redis's files current while the server runs: the service encodes the dumps, and [`Dump`] stores them.
+//! Keeps Redis's files current while the server runs: the service encodes the dumps, and [`Dump`] stores them. [`Tail`] appends
+//! the commands that follow a dump.
 
 mod downloads;
 mod dump;
 mod room;
+mod tail;
 mod temporary;
 
 use super::append_only::AppendOnlyFiles;
@@ -17,16 +19,17 @@ use super::verdict::{Reason, Situation, Verdict};
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
 use dht::Config;
-use dht::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, SaveIntervals};
+use dht::dumps::{AppendOnlySizes, DumpDirectory, DumpFile, DumpPlan, DumpSettings, SaveIntervals};
 use downloads::DownloadWatcher;
 use dump::Dump;
 use machine::WallTime;
 use reactor::ExitError;
 use reactor::fatal::STATUS_UNFINISHED;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
-use std::time::SystemTime;
 use std::{fs, io};
+use tail::Tail;
 use temporary::Temporary;
 
 /// The intervals of Redis 7.
@@ -43,6 +46,8 @@ pub(super) struct DumpFiles {
     aside: Aside,
     /// A server without a log has no record, because it loads the dump at every start.
     record: Option<Mutex<Record>>,
+    /// A dump holds this lock while it looks for other writers, so that it does not find an append of this server.
+    tail: Mutex<Tail>,
     last_dump: Mutex<LastDump>,
     replica_warning: Once,
 }
@@ -78,6 +83,7 @@ impl DumpFiles {
             append_only: AppendOnlyFiles::new(&directory, settings),
             aside: Aside::next(&directory),
             record: record.map(Mutex::new),
+            tail: Mutex::default(),
             last_dump: Mutex::new(LastDump::NotNeeded),
             replica_warning: Once::new(),
             directory,
@@ -101,7 +107,6 @@ impl DumpFiles {
             outdated_since: files
                 .is_outdated(Kind::Rdb)
                 .then(|| saved_at.unwrap_or(started_at).min(started_at)),
-            append_only_outdated_since: files.append_only_outdated_since(),
             parameters: vec![
                 ("dir", files.directory.display().to_string()),
                 ("dbfilename", settings.snapshot_name().to_owned()),
@@ -116,18 +121,6 @@ impl DumpFiles {
     fn is_outdated(&self, kind: Kind) -> bool {
         self.record()
             .is_some_and(|record| record.is_outdated(kind) || record.may_lack_writes(OwnLog(&self.directory)))
-    }
-
-    /// Files that are missing, or that the last run did not keep current, count as infinitely old.
-    fn append_only_outdated_since(&self) -> Option<WallTime> {
-        let was_kept =
-            self.record().is_some_and(|record| record.was_append_only && !record.is_append_only_outdated);
-        let parts = self.find(Kind::AppendOnly).filter(|_| was_kept).and_then(|file| file.parts().ok());
-        let times: Option<Vec<_>> =
-            parts.and_then(|parts| parts.iter().map(|path| path.metadata().ok()?.modified().ok()).collect());
-        let Some(time) = times.into_iter().flatten().max() else { return Some(WallTime::from_millis(0)) };
-        let millis = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
-        self.is_outdated(Kind::AppendOnly).then(|| WallTime::from_millis(millis as u64))
     }
 
     /// Errors are ignored, because a full disk must not prevent a start. The next dump writes the record or fails.
@@ -207,6 +200,10 @@ impl DumpFiles {
         RedisFile::find(&self.directory, self.settings()).into_iter().find(|file| Kind::of(file) == kind)
     }
 
+    fn tail(&self) -> MutexGuard<'_, Tail> {
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn last_dump(&self) -> MutexGuard<'_, LastDump> {
         self.last_dump.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -260,6 +257,10 @@ impl DumpFiles {
 impl DumpDirectory for DumpFiles {
     fn create(self: Arc<Self>, plan: DumpPlan) -> io::Result<Box<dyn DumpFile>> {
         Ok(Box::new(Dump::begin(self, plan)?))
+    }
+
+    fn append(&self, commands: &[u8], dumps: RangeInclusive<u64>) -> io::Result<Option<AppendOnlySizes>> {
+        self.tail().append(commands, dumps, &self.append_only, &self.directory)
     }
 
     fn saves_at_signal(&self) -> Option<bool> {

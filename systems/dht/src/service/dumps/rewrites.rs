@@ -1,14 +1,18 @@
-//! Decides when the append-only files are replaced. Nothing is ever appended to them, so they are only as current as the last *rewrite*.
+//! Decides when the append-only files are replaced. Such a *rewrite* shrinks them, and makes them current if they lack writes.
 //! Every dump of a server with `appendonly yes` includes one.
 
+use crate::config::dumps::AppendOnlySizes;
 use core::time::Duration;
+use dht_data::config::parameters::{REWRITE_MIN_SIZE, REWRITE_PERCENTAGE};
+use dht_data::config::settings::Settings;
 use machine::Instant;
 
-/// A rewrite begins at most this long after a write. A copy of the files is thus at most an hour behind, even if a rewrite is slow.
-const DELAY_MAX: Duration = Duration::from_secs(30 * 60);
+/// A routine rewrite follows the previous one after at least this long, and after at least the time that the previous one has taken.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
+    /// The files are outdated, or have grown.
     Routine,
     /// A client has asked for the rewrite, and can see in INFO whether it has failed.
     Requested,
@@ -29,17 +33,14 @@ pub(in crate::service) struct Rewrites {
     /// The rewrite that was `next` when the running one began. It is scheduled again after a failure.
     covered: Option<Rewrite>,
     has_last_failed: bool,
+    /// The earliest time for a routine rewrite.
+    not_before: Instant,
 }
 
 impl Rewrites {
-    /// Notes that the files lack a write that was made `age` ago.
-    pub(super) fn on_change(&mut self, age: Duration, now: Instant) {
-        self.next
-            .get_or_insert(Rewrite { due: now + DELAY_MAX.saturating_sub(age), urgency: Urgency::Routine });
-    }
-
     pub(super) fn request(&mut self, urgency: Urgency, now: Instant) {
-        self.schedule(Rewrite { due: now, urgency });
+        let due = if urgency == Urgency::Routine { now.max(self.not_before) } else { now };
+        self.schedule(Rewrite { due, urgency });
     }
 
     fn schedule(&mut self, new: Rewrite) {
@@ -51,14 +52,20 @@ impl Rewrites {
         self.next.map(|next| next.due.max(now).since(now))
     }
 
+    /// Whether no client has requested the next rewrite.
+    pub(super) fn is_routine(&self) -> bool {
+        self.next.is_some_and(|next| next.urgency == Urgency::Routine)
+    }
+
     pub(super) fn on_began(&mut self) {
         self.is_running = true;
         self.covered = self.next.take();
     }
 
     /// `retry_at` is given if the dump has failed.
-    pub(super) fn on_ended(&mut self, retry_at: Option<Instant>) {
+    pub(super) fn on_ended(&mut self, now: Instant, took: Duration, retry_at: Option<Instant>) {
         self.is_running = false;
+        self.not_before = retry_at.unwrap_or(now + took.max(PAUSE_MIN));
         let Some(Rewrite { due, urgency }) = self.covered.take() else { return };
         self.has_last_failed = retry_at.is_some();
         if let Some(retry_at) = retry_at {
@@ -76,6 +83,16 @@ impl Rewrites {
     }
 }
 
+/// Whether the settings `auto-aof-rewrite-*` call for a rewrite.
+pub(super) fn has_grown(
+    AppendOnlySizes { rewritten, current }: AppendOnlySizes,
+    settings: &Settings,
+) -> bool {
+    let number = |name| settings.harmless.get(name).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
+    let growth = (current - rewritten) * 100 / rewritten.max(1);
+    current > number(REWRITE_MIN_SIZE) && (1..=growth).contains(&number(REWRITE_PERCENTAGE))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,13 +101,16 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn later_writes_do_not_postpone_a_rewrite() {
+    fn only_a_routine_rewrite_pauses_after_the_previous_one() {
         let mut rewrites = Rewrites::default();
+        rewrites.on_began();
+        rewrites.on_ended(NOW, MINUTE, None);
         assert_eq!(rewrites.time_until_due(NOW), None);
-        rewrites.on_change(10 * MINUTE, NOW);
-        rewrites.on_change(Duration::ZERO, NOW + MINUTE);
-        assert_eq!(rewrites.time_until_due(NOW), Some(20 * MINUTE));
+        rewrites.request(Urgency::Routine, NOW);
+        assert_eq!(rewrites.time_until_due(NOW), Some(MINUTE));
         assert!(!rewrites.is_in_progress());
+        rewrites.request(Urgency::Requested, NOW);
+        assert_eq!(rewrites.time_until_due(NOW), Some(Duration::ZERO));
     }
 
     #[test]
@@ -98,10 +118,10 @@ mod tests {
         let mut rewrites = Rewrites::default();
         rewrites.on_began();
         rewrites.request(Urgency::Backup, NOW);
-        rewrites.on_ended(None);
+        rewrites.on_ended(NOW, MINUTE, None);
         assert!(rewrites.is_in_progress());
         rewrites.on_began();
-        rewrites.on_ended(None);
+        rewrites.on_ended(NOW, MINUTE, None);
         assert!(!rewrites.is_in_progress());
     }
 
@@ -111,8 +131,8 @@ mod tests {
             let mut rewrites = Rewrites::default();
             rewrites.request(urgency, NOW);
             rewrites.on_began();
-            rewrites.on_change(Duration::ZERO, NOW);
-            rewrites.on_ended(Some(NOW + MINUTE));
+            rewrites.on_ended(NOW, Duration::ZERO, Some(NOW + MINUTE));
+            rewrites.request(Urgency::Routine, NOW);
             assert!(rewrites.has_last_failed());
             assert_eq!(rewrites.time_until_due(NOW), Some(MINUTE));
             assert_eq!(rewrites.is_in_progress(), urgency == Urgency::Backup);

@@ -1,6 +1,7 @@
 //! Decides when core 0 writes a dump, and answers the clients that wait for it. Only one dump is written at a time.
 
-use super::rewrites::{Rewrites, Urgency};
+use super::appender::{Appender, Status};
+use super::rewrites::{Rewrites, Urgency, has_grown};
 use super::writer::{Outcome, Writer, incompleteness};
 use crate::config::Config;
 use crate::config::dumps::{DumpPlan, DumpSettings};
@@ -10,11 +11,12 @@ use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::commands::server_command::SnapshotRequest;
+use dht_data::keyspace::effect::translation::Requirement;
 use dht_data::keyspace::export::ExportId;
 use dht_data::protocol::errors::{Result, StorageError};
 use dht_data::protocol::reply::ReplyTo;
 use dht_data::rdb::write::file::newer_version_note;
-use machine::{CoreId, Instant, WallTime};
+use machine::{CoreId, Instant, Parcel, WallTime};
 
 /// After a failure, no dump starts automatically for this long, plus `RETRY_FACTOR` times the duration of the attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -39,6 +41,9 @@ pub(in crate::service) struct Scheduler {
     /// If a dump with an RDB file must follow the current one, the clients that wait for it.
     next: Option<Vec<Waiter>>,
     pub(in crate::service) rewrites: Rewrites,
+    pub(in crate::service) appender: Appender,
+    /// The highest requirement of the appended commands that has been logged.
+    requirement: Requirement,
     stop_cause: StopCause,
     is_stopping: bool,
 }
@@ -81,6 +86,8 @@ impl Waiter {
 impl Scheduler {
     pub(in crate::service) fn new(settings: DumpSettings, config: &Config, cores: u16) -> Self {
         Self {
+            appender: Appender::new(settings.directory.clone()),
+            requirement: Requirement::default(),
             settings,
             warn: config.hooks.warn,
             last_warning: None,
@@ -100,10 +107,8 @@ impl Scheduler {
         let now = cx.wall_time();
         let age_of = |time: WallTime| Duration::from_millis(now.millis().saturating_sub(time.millis()));
         self.age = (age_of(self.settings.outdated_since.unwrap_or(now)), cx.now());
-        if let Some(time) = self.settings.append_only_outdated_since.filter(|_| self.settings.is_append_only)
-        {
-            self.rewrites.on_change(age_of(time), cx.now());
-        }
+        // The files may lack writes of the log, and after a crash they may end within a command.
+        self.request_rewrite(Urgency::Routine, cx);
     }
 
     /// Returns the writer of the dump in progress.
@@ -132,12 +137,7 @@ impl Scheduler {
             DumpRequest::Shutdown { is_nosave } => {
                 self.stop_cause = StopCause::Command { saves: is_nosave.then_some(false) }
             }
-            DumpRequest::Unsaved(changes) => {
-                let before = core::mem::replace(&mut self.unsaved[core.index()], changes);
-                if changes > before && self.settings.is_append_only {
-                    self.rewrites.on_change(Duration::ZERO, cx.now());
-                }
-            }
+            DumpRequest::Unsaved(changes) => self.unsaved[core.index()] = changes,
             DumpRequest::SetIntervals(intervals) => {
                 engine.outbox.announce_dump(&DumpEvent::Intervals(intervals.clone()));
                 self.settings.intervals = intervals;
@@ -146,7 +146,40 @@ impl Scheduler {
         self.begin_if_due(engine, cx);
     }
 
-    /// Makes the append-only files current, because a backup job is about to copy them.
+    /// Handles the result of the [`Appender`]'s work.
+    pub(in crate::service) fn on_appended(
+        &mut self,
+        result: Parcel,
+        engine: &mut Engine,
+        cx: &mut impl DhtContext,
+    ) {
+        match self.appender.on_work_done(result) {
+            Some(Status::Current(sizes, requirement)) => {
+                if let Some(note) = requirement.note().filter(|_| requirement > self.requirement) {
+                    self.requirement = requirement;
+                    self.warn.inspect(|warn| warn(&format!("in the append-only files, {note}")));
+                }
+                if self.current.is_none() && has_grown(sizes, engine.settings.current()) {
+                    self.request_rewrite(Urgency::Routine, cx);
+                }
+            }
+            Some(Status::Outdated(cause)) => {
+                if let Some((warn, cause)) = self.warn.zip(cause) {
+                    warn(&format!(
+                        "the append-only files are outdated until they have been rewritten: {cause}"
+                    ));
+                }
+                // Another append follows the end of a dump.
+                if self.current.is_none() {
+                    self.request_rewrite(Urgency::Routine, cx);
+                }
+            }
+            None => {}
+        }
+        self.begin_if_due(engine, cx);
+    }
+
+    /// Gives the append-only files every earlier write, because a backup job is about to copy them.
     pub(in crate::service) fn prepare_backup(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
         self.request_rewrite(Urgency::Backup, cx);
         self.begin_if_due(engine, cx);
@@ -188,7 +221,12 @@ impl Scheduler {
                 let retries_rewrite =
                     rewrite == Some(Duration::ZERO) && self.rewrites.has_last_failed() && self.next.is_none();
                 let keeps_rdb_file = save != Some(Duration::ZERO) || retries_rewrite;
-                self.begin(DumpPlan { keeps_rdb_file, ..DumpPlan::default() }, engine, cx);
+                let is_automatic_rewrite = keeps_rdb_file && self.rewrites.is_routine();
+                self.begin(
+                    DumpPlan { keeps_rdb_file, is_automatic_rewrite, ..DumpPlan::default() },
+                    engine,
+                    cx,
+                );
             }
             Some(wait) => cx.set_timer(Timer::DumpDue.id(), wait.min(TIMER_MAX)),
             None => {}
@@ -287,7 +325,10 @@ impl Scheduler {
             return self.begin_last(engine, cx);
         }
         let retry_at = outcome.is_err().then(|| cx.now() + RETRY_PAUSE + took * RETRY_FACTOR);
-        self.rewrites.on_ended(retry_at);
+        self.rewrites.on_ended(cx.now(), took, retry_at);
+        if self.settings.is_append_only && !self.is_stopping {
+            self.appender.on_dump_ended(cx.now());
+        }
         match retry_at {
             _ if !writes_rdb_file => {}
             Some(at) => self.not_before = at,

@@ -8,6 +8,7 @@
 
 use crate::config::dumps::{DumpDirectory, DumpFile, DumpPlan};
 use crate::execution::engine::Engine;
+use crate::execution::feed::Reader;
 use crate::execution::outbox::ExportPart;
 use crate::execution::transaction::Transaction;
 use crate::log::sequencer::Awaited;
@@ -90,11 +91,15 @@ impl Writer {
         engine: &mut Engine,
     ) -> Self {
         let failure = incompleteness(engine).map(str::to_owned);
-        engine.submit(Transaction::for_export(id, None, &engine.cluster));
+        if plan.is_append_only && !plan.is_last {
+            engine.export_with_feed(Reader::AppendOnly, id);
+        } else {
+            engine.submit(Transaction::for_export(id, None, &engine.cluster));
+        }
         Self {
             id,
             directory,
-            plan: DumpPlan { follows_primary: engine.following.follows_primary(), ..plan },
+            plan: DumpPlan { number: id.number, follows_primary: engine.following.follows_primary(), ..plan },
             compresses: engine.settings.current().compresses_dumps,
             version: None,
             cores: VecDeque::new(),

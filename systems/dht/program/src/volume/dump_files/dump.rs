@@ -3,6 +3,7 @@
 //! A dump's fingerprint is recorded durably before the dump is put in place, so a crash never makes it look like a restored file.
 
 use super::room::Room;
+use super::tail::{Base, PIECE_BYTES, Tail};
 use super::temporary::Temporary;
 use super::{DumpFiles, LastDump};
 use crate::volume::fingerprints::fingerprint;
@@ -24,6 +25,9 @@ const EXIT_MAX: Duration = Duration::from_secs(1);
 const LEFT_TO_PRIMARY: &str = "this replica does not update the append-only files, because its primary seems to use them: if it does \
                                not, move them away";
 
+const LEFT_TO_NEXT_START: &str = "another program has replaced the append-only files, so they are left for the next start: if they are \
+                                  unwanted, send BGREWRITEAOF";
+
 /// A dump that is being written.
 #[derive(Debug)]
 pub(super) struct Dump {
@@ -32,6 +36,8 @@ pub(super) struct Dump {
     rdb: Option<Temporary>,
     base: Option<Temporary>,
     bytes: u64,
+    /// The bytes of the spool that `base` has, or `None` if it cannot get all commands since the dump's state.
+    spooled: Option<u64>,
     /// A server without a log may fill its disk.
     room: Option<Room>,
 }
@@ -64,7 +70,15 @@ impl DumpFile for Dump {
 
 impl Dump {
     pub(super) fn begin(files: Arc<DumpFiles>, plan: DumpPlan) -> io::Result<Self> {
-        let mut dump = Self { files, plan, rdb: None, base: None, bytes: 0, room: None };
+        let mut dump = Self {
+            files,
+            plan,
+            rdb: None,
+            base: None,
+            bytes: 0,
+            spooled: (!plan.is_last).then_some(0),
+            room: None,
+        };
         dump.step(Self::create)?;
         Ok(dump)
     }
@@ -86,7 +100,9 @@ impl Dump {
         if !self.plan.keeps_rdb_file && !self.files.settings().snapshot_name().is_empty() {
             self.rdb = Some(create(rdb)?);
         }
-        let append_only = &self.files.append_only;
+        let files = self.files.clone();
+        let _tail = files.tail();
+        let append_only = &files.append_only;
         if self.plan.is_append_only && self.replaces_append_only_files()? {
             self.files.create_append_only_directory()?;
             self.base = Some(create(base)?);
@@ -111,7 +127,7 @@ impl Dump {
     /// Returns false if the append-only files are left to the primary or to the next start.
     ///
     /// # Errors
-    /// Fails instead if a client or the timer has asked only for a rewrite, which must not seem to succeed.
+    /// Fails instead if the dump is only a rewrite, which must not seem to succeed.
     fn replaces_append_only_files(&self) -> io::Result<bool> {
         let Self { files, plan, .. } = self;
         let Some((file, record)) = files.find(Kind::AppendOnly).zip(files.record()) else { return Ok(true) };
@@ -129,9 +145,12 @@ impl Dump {
         }
         // A stop of Redis does not touch these files, so an operator may restore them before the stop.
         let has_unsaved_writes = || plan.mark.is_none() || plan.mark != record.mark();
-        let is_restored = (plan.is_last || plan.precedes_stop)
-            && files.situation(&record, true).judge(&file, has_unsaved_writes) == Verdict::Restore
-            && file.parts().is_ok_and(|parts| parts.iter().all(|path| path.exists()));
+        let verdict = files.situation(&record, true).judge(&file, has_unsaved_writes);
+        let is_whole = file.parts().is_ok_and(|parts| parts.iter().all(|path| path.exists()));
+        if plan.is_automatic_rewrite && is_whole && matches!(verdict, Verdict::Restore | Verdict::Conflict) {
+            return Err(io::Error::other(LEFT_TO_NEXT_START));
+        }
+        let is_restored = (plan.is_last || plan.precedes_stop) && verdict == Verdict::Restore && is_whole;
         if is_restored && plan.is_last {
             let shown = file.path().display();
             logs::say(
@@ -172,7 +191,11 @@ impl Dump {
             Some(written) => {
                 let fingerprint = fingerprint(&written.path)
                     .ok_or_else(|| io::Error::other("the new file is unreadable"))?;
-                self.replace_files(&fingerprint)?;
+                // The appends wait only while the last pieces are copied.
+                while self.copy_from_spool(|offset| files.tail().read_spool(plan.number, offset)) {}
+                let mut tail = files.tail();
+                while self.copy_from_spool(|offset| tail.read_spool(plan.number, offset)) {}
+                self.replace_files(&fingerprint, &mut tail)?;
             }
             None if plan.is_last => {}
             None => return Err(io::Error::other("the settings leave no file to replace")),
@@ -183,7 +206,20 @@ impl Dump {
         Ok(())
     }
 
-    fn replace_files(&mut self, fingerprint: &str) -> io::Result<()> {
+    /// Appends the next piece of the spool to the base, and returns whether more may follow. A failure does not fail the dump, because the
+    /// base then still has a state of the data.
+    fn copy_from_spool(&mut self, read: impl FnOnce(u64) -> Option<Vec<u8>>) -> bool {
+        let Some((base, offset)) = self.base.as_mut().zip(self.spooled) else { return false };
+        let log = OwnLog(&self.files.directory);
+        let piece = read(offset).filter(|piece| {
+            let room = self.room.as_mut().map_or(Ok(()), |room| room.take(piece.len() as u64, 0, log));
+            room.and_then(|()| base.write(piece)).is_ok()
+        });
+        self.spooled = piece.as_ref().map(|piece| offset + piece.len() as u64);
+        piece.is_some_and(|piece| piece.len() == PIECE_BYTES)
+    }
+
+    fn replace_files(&mut self, fingerprint: &str, tail: &mut Tail) -> io::Result<()> {
         let (files, plan) = (self.files.clone(), self.plan);
         self.check_unused()?;
         let [has_own_rdb, has_own_base] = [Kind::Rdb, Kind::AppendOnly].map(|kind| files.has_own_dump(kind));
@@ -198,7 +234,12 @@ impl Dump {
         let kinds = self.kinds();
         // The files are closed before they are stamped, because some network file systems set the modification time then.
         if let Some(base) = self.base.take() {
-            files.append_only.publish(&base.path, has_own_base, owner, &files.aside)?;
+            tail.set_base(None);
+            let path = files.append_only.publish(&base.path, has_own_base, owner, &files.aside)?;
+            let data_bytes = self.room.as_ref().map(Room::data_bytes);
+            if self.spooled.is_some() {
+                tail.set_base(Base::new(plan.number, path, data_bytes, &files.append_only).ok());
+            }
         }
         if let Some(rdb) = self.rdb.take() {
             let path = files.rdb_path();
@@ -236,6 +277,8 @@ impl Drop for Dump {
     fn drop(&mut self) {
         // Removing a large file is a step too.
         (self.rdb, self.base) = (None, None);
+        let spool = self.files.tail().end_dump(self.plan.number);
+        drop(spool);
         reactor::postpone_exit(EXIT_MAX);
     }
 }

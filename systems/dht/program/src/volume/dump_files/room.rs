@@ -64,6 +64,11 @@ impl Room {
         self.is_ample
     }
 
+    /// The size of the uncompressed keys so far.
+    pub(super) fn data_bytes(&self) -> u64 {
+        self.data
+    }
+
     /// Returns once `bytes` more bytes, which hold `data` bytes of keys, may be written to each copy.
     pub(super) fn take(&mut self, bytes: u64, data: u64, log: OwnLog<'_>) -> io::Result<()> {
         self.written += self.copies * bytes;
@@ -83,7 +88,7 @@ impl Room {
             }
             std::thread::sleep(PAUSE);
         }
-        Err(io::Error::other("the disk has no room for the dump besides the space that the log needs"))
+        Err(io::Error::other("the disk has no room for the file besides the space that the log needs"))
     }
 
     /// `free` is the space that the write would leave. The log is measured only if that is short.

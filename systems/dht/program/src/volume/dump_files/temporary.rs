@@ -5,8 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-/// The file is synced after this many bytes. That bounds its dirty pages, and the time for which it delays a sync of the log.
-const SYNC_BYTES: usize = 8 * 1024 * 1024;
+/// A file is synced after this many bytes. That bounds its dirty pages, and the time for which it delays a sync of the log.
+pub(super) const SYNC_BYTES: usize = 8 * 1024 * 1024;
 
 /// Dropping this value removes the file, unless it has been renamed.
 #[derive(Debug)]
