@@ -23,6 +23,9 @@ use commands::{Commands, KeyCommands};
 use core::fmt;
 use machine::WallTime;
 
+/// A Unix time in the year 3084, which all servers accept as the expiry of a field.
+const DISTANT_MS: u64 = 1 << 45;
+
 /// The oldest servers that accept some commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Requirement {
@@ -191,9 +194,10 @@ fn translate_changes(effects: &mut &[u8], mut key: KeyCommands<'_, '_>) -> Resul
 
 fn write_field_expiry(name: &[u8], at_ms: Option<u64>, key: &mut KeyCommands<'_, '_>) {
     key.require(Requirement::FieldExpiry);
-    match at_ms {
-        Some(at_ms) => key.write("HPEXPIREAT", &[&text(at_ms), b"FIELDS", b"1", name]),
-        None => key.write("HPERSIST", &[b"FIELDS", b"1", name]),
+    // Even while Redis loads a file, HPERSIST ignores a field whose time has passed. HPEXPIREAT does not, so it postpones that time first.
+    key.write("HPEXPIREAT", &[&text(at_ms.unwrap_or(DISTANT_MS)), b"FIELDS", b"1", name]);
+    if at_ms.is_none() {
+        key.write("HPERSIST", &[b"FIELDS", b"1", name]);
     }
 }
 
