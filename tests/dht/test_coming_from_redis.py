@@ -154,7 +154,7 @@ def test_a_snapshot(program, options):
 @pytest.mark.parametrize("program, apart_ms_max", [(None, 0), (REDIS_6, APART_MS_MAX)], ids=VERSIONS)
 @pytest.mark.parametrize("options", [[], ["--scan"]], ids=["snapshot", "scan"])
 def test_export_from_a_running_server(program, apart_ms_max, options):
-    with Redis(program, repl_diskless_sync_delay=0) as source, Server() as server:
+    with Redis(program, repl_diskless_sync="yes", repl_diskless_sync_delay=0) as source, Server() as server:
         fill(source)
         status, requests, stderr = dht("export", *options, place(source))
         assert status == 0, (program, stderr)

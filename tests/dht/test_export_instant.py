@@ -1,4 +1,4 @@
-"""`dht export` shows each node or shard at one instant. Where it cannot, it warns, and still writes each key once."""
+"""`dht export` shows each node or shard at one instant. Where it cannot, it fails, and --scan writes each key once."""
 
 import collections
 import contextlib
@@ -23,7 +23,6 @@ from dht.server import Server
 
 JOBS = 1000
 QUEUES = 4
-WARNING = "not a point-in-time snapshot"
 
 
 def fill(address):
@@ -60,11 +59,19 @@ def check_jobs(export):
 
 
 def check_export(address, reason=None, status=0, **options):
-    """Checks that an export has all jobs, and that it warns only for `reason`. Returns its messages."""
-    ended = subprocess.run(command(address), capture_output=True, timeout=WAIT_SECONDS_MAX, check=False, **options)
+    """Checks that an export has all jobs, and returns its messages. With `reason`, only a scan may succeed."""
+
+    def run(*words):
+        words = [*command(address), *words]
+        return subprocess.run(words, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False, **options)
+
+    ended = run()
+    if reason:
+        assert ended.returncode == 5 and reason.encode() in ended.stderr and b"--scan" in ended.stderr, ended.stderr
+        assert ended.stdout == b""
+        ended = run("--scan")
     messages = ended.stderr.decode()
-    assert ended.returncode == status and (WARNING in messages) == bool(reason), messages
-    assert (reason or "exported") in messages
+    assert ended.returncode == status and "exported" in messages, messages
     check_jobs(ended.stdout)
     return messages
 
@@ -139,20 +146,20 @@ def test_a_slow_reader_of_the_output_does_not_delay_the_download(server):
 
 
 @pytest.mark.parametrize("kind", [Server, Redis])
-def test_a_user_who_may_not_download_gets_a_scan(kind):
+def test_a_user_who_may_not_download_needs_a_scan(kind):
     with kind() as server:
         fill(server.resp)
         ask(server.resp, "ACL", "SETUSER", "default", "-@admin")
         check_export(server.resp, "NOPERM")
 
 
-def test_a_server_without_sync_is_scanned():
+def test_a_server_without_sync_needs_a_scan():
     with Redis(**{"rename-command SYNC": "hidden"}) as redis:
         fill(redis.resp)
         check_export(redis.resp, "unknown command")
 
 
-def test_a_server_with_too_many_downloads_is_scanned(server):
+def test_a_server_with_too_many_downloads_needs_a_scan(server):
     fill(server.resp)
     add_ballast(server.resp)
     with contextlib.ExitStack() as stack:
@@ -175,13 +182,13 @@ def damage(data):
 
 
 @pytest.mark.parametrize("rewrite, reason", [(cut_off, "lost the server"), (damage, "wrong checksum")])
-def test_a_scan_replaces_a_failed_download(server, rewrite, reason):
+def test_a_failed_download_needs_a_scan(server, rewrite, reason):
     fill(server.resp)
     with relayed(server.resp, rewrite) as address:
         check_export(address, reason)
 
 
-def test_a_snapshot_of_an_unknown_version_is_replaced_by_a_scan():
+def test_a_snapshot_of_an_unknown_version_needs_a_scan():
     with Redis(rdbchecksum="no", repl_diskless_sync_delay=0) as redis:
         fill(redis.resp)
         with relayed(redis.resp, lambda data: data.replace(b"REDIS00", b"REDIS09")) as address:

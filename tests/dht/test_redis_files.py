@@ -257,9 +257,9 @@ def test_an_export_fails_if_an_expiry_needs_the_clock_and_time_is_denied():
     # Without PEXPIRETIME, the server looks like Redis 6.
     with Redis(**{"rename-command PEXPIRETIME": "hidden"}) as server, Wire(server.resp) as wire:
         ask_all(wire, [["SET", "lasting", 1], ["ACL", "SETUSER", "default", "-time"]])
-        assert dht("export", place(server))[0] == 0
+        assert dht("export", "--scan", place(server))[0] == 0
         ask_all(wire, [["SET", "expiring", 1, "EX", 1000]])
-        status, _, messages = dht("export", place(server))
+        status, _, messages = dht("export", "--scan", place(server))
         assert status != 0 and "TIME failed: NOPERM" in messages, messages
         ask_all(wire, [["ACL", "SETUSER", "default", "+time"]])
         status, export, messages = dht("export", "--scan", place(server))

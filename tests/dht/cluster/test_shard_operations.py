@@ -81,7 +81,7 @@ def restricted_exports_omit_nothing_silently(shards: Shards) -> None:
     # Shard b has no keys yet, so its INFO lists no database.
     shards.client(B).execute_command("ACL SETUSER restricted on >secret ~* +@all -@admin -select")
     until(lambda: "restricted" in shards.client(B).acl_users(), "the user")
-    export = ["export", "--auth-file", credentials]
+    export = ["export", "--scan", "--auth-file", credentials]
     assert shards.run(*export, shards.endpoint(B)).stdout.count(VALUE.encode()) == len(KEYS)
     shards.client(MAIN).execute_command("ACL SETUSER restricted +select -info")
     assert b"only its share" in shards.run(*export, shards.await_ready(MAIN)["cluster"]).stderr
@@ -103,8 +103,9 @@ def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
 
 
 def exports_never_miss_moving_slots(shards: Shards) -> None:
-    assert b"slots are moving" in shards.run("export", "--rdb", shards.endpoint(B), status=5).stderr
-    assert shards.run("export", shards.endpoint(B)).stdout.count(VALUE.encode()) == len(KEYS)
+    for options in (["--rdb"], []):
+        assert b"slots are moving" in shards.run("export", *options, shards.endpoint(B), status=5).stderr
+    assert shards.run("export", "--scan", shards.endpoint(B)).stdout.count(VALUE.encode()) == len(KEYS)
     command = ["redis-cli", "--cluster", "backup", shards.endpoint(B), shards.folder]
     assert (
         b"slots are moving"
@@ -233,7 +234,7 @@ def test_backups_cover_all_shards(shards: Shards) -> None:
     other_database.hset("hash", "field", 1)
     other_database.hexpire("hash", 9999, "field")
     credentials = shards.secret("credentials", "early:secret")
-    for options in (["--rdb"], ["--auth-file", credentials]):
+    for options in (["--rdb"], ["--scan", "--auth-file", credentials]):
         backup = shards.run("export", *options, shards.endpoint(C_LEARNER)).stdout
         assert options != ["--rdb"] or backup.startswith(b"REDIS0012")
         client.flushall()
@@ -292,7 +293,7 @@ def an_absent_shard_catches_up(shards: Shards) -> None:
     client.function_delete("early")
     client.script_flush()
     loaded = client.script_load("return 'loaded'")
-    for options in (["--rdb"], []):
+    for options in (["--rdb"], ["--scan"], []):
         shards.run("export", *options, shards.endpoint(C), status=5)
     assert b"only one shard" in shards.run("export", shards.data(B)).stderr
     shards.start(B)

@@ -1,6 +1,6 @@
 //! `dht export` writes all keys as the commands that set them, or as an RDB file. An export of a data directory has the keys that
-//! the server would recover at start-up. An export of a running server converts a snapshot of each shard, and scans the keys if it cannot
-//! get one.
+//! the server would recover at start-up. An export of a running server converts a snapshot of each shard. It scans the keys only on
+//! request, because a scan is not consistent.
 
 mod download_error;
 mod key_commands;
@@ -20,6 +20,7 @@ use crate::volume::advise_reader;
 use clap::Args;
 use cli::security::tls_options::DialOptions;
 use dht::export::Restored;
+use download_error::DownloadError;
 use output::{LeftOut, Output, unwritable};
 use reactor::ExitError;
 use snapshot::Snapshot;
@@ -41,7 +42,8 @@ pub(crate) struct Options {
     /// Write an RDB file, which Redis loads at start-up. From a running server it is a point-in-time snapshot of each shard
     #[arg(long)]
     rdb: bool,
-    /// Read a running server key by key, not as of one instant. This needs no temporary file, and does not make Redis fork
+    /// Read a running server key by key, not as of one instant. This needs neither the command SYNC nor a temporary file, and does
+    /// not make Redis fork
     #[arg(long, conflicts_with = "rdb")]
     scan: bool,
     /// ID of the node that wrote the data directory
@@ -103,15 +105,9 @@ fn write_commands(
     let left_out = match origin {
         Origin::Directory(restored) => write_restored(&restored, &mut output).map(|()| LeftOut::default())?,
         Origin::Server(server, _) if options.scan => server::export(*server, &mut output)?,
-        Origin::Server(server, access) => match Snapshot::download(*server, &access) {
-            Ok(snapshot) => snapshot.write(&mut output)?,
-            Err(reason) => {
-                eprintln!(
-                    "warning: the keys are scanned, so the export is not a point-in-time snapshot: {reason}"
-                );
-                server::export(Connection::open(&options.from[0], &access)?, &mut output)?
-            }
-        },
+        Origin::Server(server, access) => {
+            Snapshot::download(*server, &access).map_err(DownloadError::suggest_scan)?.write(&mut output)?
+        }
     };
     let keys = output.finish(left_out.other_types + left_out.unreadable)?;
     let counts = [(left_out.other_types, "have another type"), (left_out.unreadable, "could not be read")];

@@ -1,4 +1,4 @@
-//! The reasons why a server's RDB file cannot be downloaded. `dht export --rdb` then fails, and `dht export` scans the keys instead.
+//! The reasons why a server's RDB file cannot be downloaded.
 
 use super::output::unwritable;
 use reactor::ExitError;
@@ -22,6 +22,13 @@ impl DownloadError {
     pub(super) fn other(sentence: impl Into<String>) -> Self {
         Self::Other(ExitError::unreadable(sentence.into()))
     }
+
+    /// Returns the error of `dht export` without `--rdb`.
+    pub(super) fn suggest_scan(self) -> ExitError {
+        ExitError::unreadable(format!(
+            "cannot take a snapshot: {self}; if the keys need not be from one instant, read them one by one with --scan"
+        ))
+    }
 }
 
 impl From<ExitError> for DownloadError {
@@ -36,7 +43,6 @@ impl From<io::Error> for DownloadError {
     }
 }
 
-/// The reason in the warning of `dht export`.
 impl fmt::Display for DownloadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -56,12 +62,14 @@ impl From<DownloadError> for ExitError {
         Self::unreadable(match error {
             DownloadError::Refused(reply) => {
                 format!(
-                    "the server does not send an RDB file; export it without --rdb. Its reply to SYNC: {reply}"
+                    "the server does not send an RDB file; export it with --scan instead of --rdb. Its reply to SYNC: {reply}"
                 )
             }
             DownloadError::WrongChecksum => format!("{error}, so the export is incomplete"),
             DownloadError::SlotsMove => {
-                format!("{error}, so the export is incomplete: repeat it afterwards, or export without --rdb")
+                format!(
+                    "{error}, so the export is incomplete: repeat it afterwards, or export with --scan instead of --rdb"
+                )
             }
             DownloadError::Shard { name, problem } => {
                 format!("shard {name} cannot be read, so the export is incomplete: {problem}")
