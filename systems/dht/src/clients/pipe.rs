@@ -6,9 +6,11 @@
 //! to the next leader. In all other cases the outcome is unknown, and the client is disconnected.
 
 use dht_data::commands::needs::Change;
+use dht_data::keyspace::waiters::Waiter;
 use dht_data::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::{ConnId, Context, Instant};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Up to this many bytes of unanswered requests are kept, so that they can be sent again to a new leader. If a client has more unanswered
 /// bytes when the leader hands over its leadership, the client is disconnected.
@@ -23,6 +25,8 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted_pipe: bool,
     /// The client is one of the nodes of `--nodes`. Its requests are for this node's keys and are never forwarded.
     pub(crate) is_static_node: bool,
+    /// The blocked command that was cancelled because the connection ends. The node at the other end of a pipe may continue it.
+    pub(super) cancelled: Option<Arc<Waiter>>,
 }
 
 impl Peer {
@@ -111,6 +115,7 @@ struct Repeatable {
     length: usize,
     /// The leader already held state for the client, such as a transaction or watches, when this request was forwarded.
     follows_state: bool,
+    reads_from_end: bool,
 }
 
 impl Pipe {
@@ -136,7 +141,7 @@ impl Pipe {
         let follows_state = self.has_state();
         let state = &mut self.state;
         match change {
-            Change::Blocks => self.may_block = true,
+            Change::Blocks | Change::BlocksAtEnd => self.may_block = true,
             // A command that changes a setting is forwarded only within MULTI, and takes effect only if EXEC succeeds. The follower then
             // cannot know the client's settings, so it must forward all further requests.
             Change::Setting | Change::Uncountable => state.is_opaque = true,
@@ -154,7 +159,8 @@ impl Pipe {
         if self.state.is_opaque || self.kept_bytes.len() + bytes.len() > KEPT_BYTES_MAX {
             (self.kept, self.kept_bytes) = Default::default();
         } else {
-            self.kept.push_back(Repeatable { length: bytes.len(), follows_state });
+            let reads_from_end = change == Change::BlocksAtEnd;
+            self.kept.push_back(Repeatable { length: bytes.len(), follows_state, reads_from_end });
             self.kept_bytes.extend(bytes);
         }
     }
@@ -217,6 +223,22 @@ impl Pipe {
         self.kept.len() as u64 == self.unanswered
             && self.kept.front().is_some_and(|first| !first.follows_state)
             && self.is_between_replies()
+    }
+
+    /// Handles the `Farewell::Retry` at the start of `bytes`. If the first unanswered request reads from the end of a stream, it is
+    /// replaced by the leader's continuation, which has the resolved IDs. Returns false if that continuation has not arrived yet.
+    pub(crate) fn adopt_continuation(&mut self, bytes: &[u8]) -> bool {
+        let is_complete = self.kept.len() as u64 == self.unanswered;
+        let Some(first) = self.kept.front_mut().filter(|first| is_complete && first.reads_from_end) else {
+            return true;
+        };
+        let Some(continuation) = Farewell::continuation(bytes) else { return false };
+        if !continuation.is_empty() {
+            self.kept_bytes =
+                continuation.iter().chain(self.kept_bytes.range(first.length..)).copied().collect();
+            (first.length, first.reads_from_end) = (continuation.len(), false);
+        }
+        true
     }
 
     pub(crate) fn unanswered_requests(&self) -> Vec<u8> {

@@ -3,8 +3,10 @@
 use super::Clients;
 use crate::clients::pipe::{Link, Origin, Phase};
 use crate::clients::session::Session;
+use dht_data::commands::request;
 use dht_data::protocol::reply_counter::Farewell;
 use machine::{ConnId, Context};
+use wire::resp::write_request;
 
 impl Session {
     /// Closes the leader's end of a pipe, so that the node at the other end routes the client's next request again.
@@ -102,7 +104,11 @@ impl Clients {
             Origin::Pipe(_) if session.input.is_read_closed => return,
             Origin::Pipe(_) => Farewell::Close,
         };
-        cx.write(session.conn, &[farewell as u8]);
+        let mut continuation = Vec::new();
+        if let Some(waiter) = &session.peer.cancelled {
+            request::for_each(&waiter.request, |request| write_request(&mut continuation, request.words));
+        }
+        cx.write(session.conn, &farewell.encode(&continuation));
     }
 
     /// When CLIENT KILL closes a pipe on the leader, this function asks the follower to disconnect the pipe's client. If replies are still

@@ -14,6 +14,7 @@
 use crate::clients::pipe::Link;
 use crate::cluster::gathering::Gathering;
 use dht_data::protocol::reply::ReplyTo;
+use dht_data::protocol::reply_counter::Farewell;
 use dht_data::sharding::ShardId;
 use machine::{Blob, ConnId, Instant};
 use state::Slot;
@@ -127,6 +128,8 @@ pub(crate) struct Forwarded {
     pub(crate) replies: usize,
     /// Executing the request twice is harmless.
     pub(crate) is_read: bool,
+    /// The request is an XREAD whose `$` or `+` no leader has resolved yet.
+    pub(crate) reads_from_end: bool,
     /// The slot's owner according to the leader that declined the request. That leader may have newer information than this node's routing
     /// table.
     pub(crate) hint: Option<ShardId>,
@@ -162,6 +165,7 @@ impl Forwarded {
             bytes,
             replies: 1,
             is_read: false,
+            reads_from_end: false,
             hint: None,
             since: now,
             attempts: 0,
@@ -193,6 +197,26 @@ impl Relay {
     /// Returns the shard to which a link leads.
     pub(crate) fn shard_of(&self, link: ConnId) -> Option<ShardId> {
         self.pipes.iter().find(|(_, pipe)| pipe.link.conn == link).map(|(shard, _)| *shard)
+    }
+
+    /// Replaces the first request in the pipe to `shard` with the request that continues its wait, unless `continuation` is empty.
+    pub(crate) fn continue_with(&mut self, shard: ShardId, continuation: &[u8]) {
+        let first = self.pipes.get_mut(&shard).and_then(|pipe| pipe.requests.front_mut());
+        if let Some(request) = first.filter(|_| !continuation.is_empty()) {
+            self.kept_bytes = self.kept_bytes - request.bytes.len() + continuation.len();
+            (request.bytes, request.reads_from_end) = (continuation.to_vec().into(), false);
+        }
+    }
+
+    /// Like [`Pipe::adopt_continuation`](super::pipe::Pipe::adopt_continuation), for the pipe to `shard`.
+    pub(crate) fn adopt_continuation(&mut self, shard: ShardId, bytes: &[u8]) -> bool {
+        let first = self.pipes.get(&shard).and_then(|pipe| pipe.requests.front());
+        if !first.is_some_and(|request| request.reads_from_end) {
+            return true;
+        }
+        let Some(continuation) = Farewell::continuation(bytes) else { return false };
+        self.continue_with(shard, continuation);
+        true
     }
 
     pub(crate) fn has_requests_in_pipes(&self) -> bool {

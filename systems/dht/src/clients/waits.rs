@@ -122,6 +122,7 @@ impl Clients {
 
     fn close_if_cancelled(&mut self, session: &mut Session) {
         if session.wait.as_ref().is_some_and(|wait| wait.is_cancelled && wait.has_blocked()) {
+            session.peer.cancelled = session.wait.as_ref().and_then(|wait| wait.waiter.clone());
             self.sessions.end_wait(session, false);
             (session.is_closing, session.input.has_unread) = (true, false);
         }

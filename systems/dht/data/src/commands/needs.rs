@@ -38,6 +38,8 @@ pub enum Change {
     None,
     /// The request changes nothing, but may block.
     Blocks,
+    /// Like `Blocks`, for a request that [reads from the end](reads_from_end) of a stream.
+    BlocksAtEnd,
     /// The request changes a setting that a follower must know, such as the database.
     Setting,
     Multi,
@@ -60,6 +62,7 @@ pub struct Preferences {
 pub fn classify(command: &Command, words: &[&[u8]], preferences: Preferences) -> (Need, Change) {
     match command.handler {
         Handler::Server(_) | Handler::Container => classify_server_command(command, words, preferences),
+        Handler::Blocking(_) if reads_from_end(command, words) => (Need::Lease, Change::BlocksAtEnd),
         Handler::Blocking(_) if command.may_block(words) => (Need::Lease, Change::Blocks),
         Handler::Keys(_) | Handler::Stores(..) | Handler::Blocking(_)
             if preferences.accepts_stale_reads && command.has(READONLY) && !command.may_change_keys() =>
@@ -68,6 +71,14 @@ pub fn classify(command: &Command, words: &[&[u8]], preferences: Preferences) ->
         }
         _ => (Need::Lease, Change::None),
     }
+}
+
+/// Whether a request may be a blocking XREAD with the ID `$` or `+`. Once it has blocked, it must not be sent again as it is, because it
+/// would skip the entries that were added in between.
+pub fn reads_from_end(command: &Command, words: &[&[u8]]) -> bool {
+    command.name == "xread"
+        && command.may_block(words)
+        && words.iter().any(|word| matches!(*word, b"$" | b"+"))
 }
 
 fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Preferences) -> (Need, Change) {

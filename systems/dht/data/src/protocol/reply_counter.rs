@@ -6,17 +6,38 @@ use wire::resp::integer;
 /// A header line such as `$5` or `*3` may have at most this many bytes. A longer one is malformed.
 const HEADER_MAX: usize = 32;
 
-/// The last byte that the leader sends on a pipe, the connection over which a follower forwards one client's requests. No reply in RESP or
+/// The byte with which the leader ends a pipe, the connection over which a follower forwards one client's requests. No reply in RESP or
 /// in framed text begins with one of these bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Farewell {
-    /// The leader has not executed any of the unanswered requests, and never will.
+    /// The leader has not executed any of the unanswered requests, and never will. A [continuation](Self::continuation) follows.
     Retry = 0xff,
     /// The client's connection must be closed too, for example after CLIENT KILL.
     Close = 0xfe,
     /// The follower has asked to end the pipe, and all earlier requests have been answered.
     Ended = 0xfd,
+}
+
+impl Farewell {
+    /// Returns the bytes that end a pipe. Only `Retry` carries the continuation, which is preceded by its length.
+    pub fn encode(self, continuation: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Retry => {
+                [&[self as u8][..], &(continuation.len() as u32).to_le_bytes(), continuation].concat()
+            }
+            Self::Close | Self::Ended => vec![self as u8],
+        }
+    }
+
+    /// Returns the continuation of the `Retry` at the start of `bytes`, or `None` if it is incomplete. If the first unanswered request had
+    /// blocked, the continuation is the request that continues its wait on another leader. Otherwise it is empty.
+    ///
+    /// Release 0.1.6 neither sends nor reads a continuation.
+    pub fn continuation(bytes: &[u8]) -> Option<&[u8]> {
+        let (length, rest) = bytes.get(1..)?.split_first_chunk()?;
+        rest.get(..u32::from_le_bytes(*length) as usize)
+    }
 }
 
 /// The result of [`ReplyCounter::scan`].
@@ -188,6 +209,13 @@ mod tests {
     #[test]
     fn frames_are_counted_however_they_are_split() {
         check(true, &[(b"\0\0\0\x02OK", 1), (b"\0\0\0\0", 1), (b"\0\0\0\x03\xff\xfe\n", 1)]);
+    }
+
+    #[test]
+    fn a_continuation_is_decoded_only_when_it_is_complete() {
+        let bytes = Farewell::Retry.encode(b"request");
+        assert!((0..bytes.len()).all(|length| Farewell::continuation(&bytes[..length]).is_none()));
+        assert_eq!(Farewell::continuation(&bytes), Some(&b"request"[..]));
     }
 
     #[test]

@@ -122,7 +122,10 @@ impl Pipes<'_> {
         }
         self.clients.reply_raw(session, Piece::Bytes(&input.bytes()[..scanned.used]));
         input.consume(scanned.used);
-        scanned.farewell
+        let pipe = session.pipe.as_mut()?;
+        scanned
+            .farewell
+            .filter(|farewell| *farewell != Farewell::Retry || pipe.adopt_continuation(input.bytes()))
     }
 
     /// Cleans up the link of a session, whether this node or the leader is ending it, and decides whether the client can stay connected.

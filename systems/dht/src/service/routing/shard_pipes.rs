@@ -140,6 +140,9 @@ impl Relays<'_> {
         }
         while let unread @ 1.. = input.bytes().len() {
             if let Some(farewell) = self.read_shard_reply(&mut session, shard, input, cx) {
+                if farewell == Farewell::Retry && !session.relay().adopt_continuation(shard, input.bytes()) {
+                    break;
+                }
                 return self.end_shard_pipe(session, shard, Some(farewell), cx);
             }
             if input.bytes().len() == unread {
@@ -276,17 +279,13 @@ fn pipe_of(session: &mut Session, shard: ShardId) -> &mut ShardPipe {
 }
 
 fn on_decline(session: &mut Session, shard: ShardId, decline: Decline<'_>, now: Instant) -> Option<Farewell> {
+    session.relay().continue_with(shard, decline.continuation);
     let pipe = pipe_of(session, shard);
     let Some(mut request) = pipe.requests.pop_front() else { return Some(Farewell::Close) };
     pipe.must_resume = true;
     pipe.replies = 0;
     if request.attempts == 0 || !decline.continuation.is_empty() {
         request.since = now;
-    }
-    if !decline.continuation.is_empty() {
-        let relay = session.relay();
-        relay.kept_bytes = relay.kept_bytes - request.bytes.len() + decline.continuation.len();
-        request.bytes = decline.continuation.to_vec().into();
     }
     session.return_request(Forwarded { hint: Some(decline.owner), ..request });
     None

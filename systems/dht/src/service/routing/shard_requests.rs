@@ -8,6 +8,7 @@ use crate::clients::session::Session;
 use crate::cluster::gathering::{Combination, Gathering, take_reply};
 use crate::cluster::shard_protocol::{Control, Decline};
 use crate::message::DhtContext;
+use dht_data::commands::needs::reads_from_end;
 use dht_data::commands::request::{self, Request};
 use dht_data::commands::row::{BLOCKING, Command, READONLY};
 use dht_data::commands::table::{COMMANDS, id_of};
@@ -64,6 +65,7 @@ impl Relays<'_> {
         let forwarded = Forwarded {
             purpose: if is_watch { Purpose::Watch(request.slot) } else { Purpose::Command },
             is_read: is_watch || (command.has(READONLY) && !may_block),
+            reads_from_end: reads_from_end(command, words),
             ..Forwarded::new(reply_to, database, target, bytes.into(), cx.now())
         };
         self.forward_to_shard(session, forwarded, cx);
