@@ -102,6 +102,12 @@ class Cluster(contextlib.ExitStack):
         for node in sorted(members):
             self.start(node, *self.founder_words(node, members))
 
+    def let_grow(self) -> None:
+        """Restarts node 1, which is the only founder, so that it admits other nodes."""
+        until(lambda: self.get("/healthz", at=1), "the cluster to exist")
+        self.kill(1)
+        self.start(1, *self.words[1], "--rejoin")
+
     def join(self, node: int, *options: str, through: int = PAGE) -> None:
         port, link = self.ports[node]
         words = [f"--join={self.address(through)}", f"--port={port}", f"--link-port={link}"]

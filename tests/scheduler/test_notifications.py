@@ -90,6 +90,7 @@ def test_a_slow_run_and_a_restart_are_reported(node):
 
 @pytest.mark.extended
 def test_a_lost_node_and_its_return_are_reported(node):
+    node.let_grow()
     for number in (2, 3):
         node.join(number, f"--key-file={node.data}/cluster.key")
     node.wait_for_members(1, 2, 3)

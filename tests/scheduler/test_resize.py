@@ -7,10 +7,10 @@ import shlex
 import shutil
 import tarfile
 import threading
+import urllib.error
 import urllib.request
 
 import pytest
-from support.processes import Process
 from support.programs import ROOT
 from support.timeouts import QUICK_LEASES, WAIT_SECONDS_MAX
 from support.waiting import until
@@ -101,38 +101,47 @@ def test_the_only_node_is_replaced_after_its_job_has_ended(cluster):
     assert (shown["state"], shown["worker"]) == ("finished", "node-1"), shown
 
 
-def test_the_only_founder_rejoins_with_an_empty_disk(cluster):
+def test_the_only_founder_never_creates_a_second_cluster(cluster):
     cluster.found([1])
-    cluster.join(2, through=1)
-    cluster.join(3, through=1)
-    cluster.wait_for_members(1, 2, 3, at=2)
-    cluster.kill(1)
-    shutil.rmtree(cluster.data_of(1))
-    assert "instead of --cluster" in cluster.run(*cluster.words[1], status=5)
-    shutil.rmtree(cluster.data_of(1))
-    cluster.join(1, through=2)
-    cluster.wait_for_members(1, 2, 3, at=1)
-    assert [node["state"] for node in json.loads(cluster.run("nodes", "--json", at=1))["nodes"]] == ["alive"] * 3
-
-
-def test_a_founder_that_has_switched_to_join_never_founds_again(cluster):
-    cluster.found([1])
-    cluster.join(2, through=1)
-    cluster.join(3, through=1)
-    cluster.wait_for_members(1, 2, 3, at=2)
+    cluster.wait_for_members(1, at=1)
     job = cluster.submit("true", at=1)
-    cluster.kill(1)
-    shutil.rmtree(cluster.data_of(1))
-    cluster.join(1, through=2)
-    cluster.wait_for_members(1, 2, 3, at=1)
+    join = ["node", "--join", cluster.address(1), "--data=early", *cluster.options]
+    assert "restart it with --rejoin" in cluster.run(*join, status=2)
+    assert "restart it with --rejoin" in cluster.run("nodes", "add", cluster.address(2), at=1, status=1)
+    cluster.let_grow()
+    cluster.join(2, through=1)
+    cluster.join(3, through=1)
+    cluster.wait_for_members(1, 2, 3, at=2)
     cluster.kill(1, 2, 3)
     shutil.rmtree(cluster.data_of(1))
-    with Process([*cluster.program, *cluster.words[1]], cwd=cluster.home, env=cluster.env) as founder:
-        until(lambda: "cannot join through" in founder.logged(), "the founder to wait")
-        cluster.start(2)
-        cluster.start(3)
-        cluster.wait_for_members(1, 2, 3, at=1)
-        assert json.loads(cluster.run("show", "--wait", job, at=1))["state"] == "finished"
+    cluster.start(1)
+    until(lambda: "waits for a majority" in cluster.processes[1].logged(), "the founder to wait")
+    for path in ("/healthz", f"/api/v1/jobs/{job}"):
+        with pytest.raises(urllib.error.HTTPError, match="503"):
+            urllib.request.urlopen(f"http://{cluster.address(1)}{path}", timeout=WAIT_SECONDS_MAX)
+    cluster.start(2)
+    cluster.start(3)
+    cluster.wait_for_members(1, 2, 3, at=1)
+    assert json.loads(cluster.run("show", "--wait", job, at=1))["state"] == "finished"
+
+
+def test_a_grown_founder_without_rejoin_starts_and_stops_when_it_is_wiped(cluster):
+    """Release 0.1.6 let such a founder grow."""
+    cluster.found([1])
+    cluster.let_grow()
+    cluster.join(2, through=1)
+    cluster.join(3, through=1)
+    cluster.wait_for_members(1, 2, 3, at=2)
+    cluster.kill(1)
+    cluster.found([1])
+    until(lambda: "restart this node with --rejoin" in cluster.processes[1].logged(), "the warning")
+    cluster.wait_for_members(1, 2, 3, at=1)
+    cluster.kill(1)
+    shutil.rmtree(cluster.data_of(1))
+    assert "--rejoin" in cluster.run(*cluster.words[1], status=5)
+    shutil.rmtree(cluster.data_of(1))
+    cluster.join(1, through=2)
+    cluster.wait_for_members(1, 2, 3, at=1)
 
 
 def test_up_grows_from_released_data_and_restarts_on_other_ports(cluster):
@@ -169,6 +178,7 @@ def test_a_node_joins_from_a_large_snapshot(cluster, full):
     """With --full, the snapshot has 200 MB."""
     cluster.seconds_max *= 10
     cluster.start(1, *cluster.founder_words(1, [1]), "--snapshot-every=11000")
+    cluster.let_grow()
     cluster.wait_for_members(1, at=1)
     # No node has enough CPUs for these jobs, so they stay queued. Their number exceeds the number of log entries that
     # the leader keeps, so the new node must receive a snapshot.

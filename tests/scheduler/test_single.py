@@ -161,6 +161,7 @@ def test_a_limited_token_uses_only_its_secrets():
         node.serve()
         for name in ["DEPLOY", "BANK"]:
             node.run("secrets", "set", name, text="value")
+        node.let_grow()
         node.options = []
         node.join(2, f"--key-file={node.data}/cluster.key")
         until(
@@ -218,6 +219,7 @@ def test_a_backup_of_a_running_node_is_restored_on_a_new_one(node):
 
 def test_a_single_node_grows_into_a_cluster(node):
     node.apply("job.a.command = 'echo kept'")
+    node.let_grow()
     for number in (2, 3):
         node.join(number, f"--key-file={node.data}/cluster.key")
     node.wait_for_members(1, 2, 3)
@@ -226,6 +228,8 @@ def test_a_single_node_grows_into_a_cluster(node):
     until(lambda: node.attempt("run", "--wait", "a").returncode == 0, "a run on the new nodes")
     assert node.run("logs", "a") == "kept"
     until(lambda: "node-1 is dead" in node.run("status"), "the problem")
+    node.data.rename(node.home / "lost")
+    assert "copy it from another node" in node.run(*node.words[1], status=2)
 
 
 def test_the_command_for_a_replacement_has_the_options_of_the_old_node():

@@ -68,6 +68,8 @@ pub struct ClusterConfig {
     pub links: BTreeMap<NodeId, Address>,
     /// If this node joined a running cluster, the member list that it received when it joined.
     pub joined: Option<MemberList>,
+    /// Whether this node creates a cluster when its data directory is empty.
+    pub founding: Founding,
     /// The node that stands for election first in a new cluster.
     pub first_leader: Option<NodeId>,
     /// The key that all nodes of the cluster share, if they have one.
@@ -76,6 +78,19 @@ pub struct ClusterConfig {
     pub key_file: Option<Box<str>>,
     /// The timing and limits of the Raft group.
     pub raft: consensus::Config,
+}
+
+/// Whether a founder with an empty data directory creates a cluster. It cannot distinguish a first start from the loss of its disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Founding {
+    /// The founders create a cluster when all of them are running and empty.
+    #[default]
+    Together,
+    /// The only founder creates a cluster at once. It admits no node except its replacement, because it would create a second cluster
+    /// after the loss of its disk.
+    Alone,
+    /// The node waits until its cluster contacts it.
+    Never,
 }
 
 impl ClusterConfig {

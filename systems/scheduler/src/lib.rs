@@ -74,7 +74,7 @@ pub mod cron {
 // The two services and their configurations.
 pub use client::{ClientPage, ClientPageConfig, NodeSpec};
 pub use config::process::{Logger, ProcessConfig, Severity};
-pub use config::{Access, ApiConfig, ClusterConfig, Config, SENDMAIL, StorageConfig, WorkerConfig};
+pub use config::{Access, ApiConfig, ClusterConfig, Config, Founding, SENDMAIL, StorageConfig, WorkerConfig};
 pub use crash_point::CrashPoint;
 pub use members::member::{Member, NodeKind};
 pub use members::{LINK_OFFSET, MemberList, REMOVED, REMOVED_LINE, SUPERVISED_VARIABLE, key_check};

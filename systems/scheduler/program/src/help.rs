@@ -8,7 +8,7 @@ const JOBS: (&str, &str) =
     ("Jobs", "cpu memory-mb label job-user token-secret allow-unrestricted worker-timeout");
 const NOTIFICATIONS: (&str, &str) = ("Notifications", "sendmail webhook-ca");
 const STORAGE: (&str, &str) = ("Storage", "result-ttl kept-output-max snapshot-every");
-const LINKS: (&str, &str) = ("Links between nodes", "key-file link-port tls-links tls-cluster-*");
+const LINKS: (&str, &str) = ("Links between nodes", "key-file rejoin link-port tls-links tls-cluster-*");
 const TESTING: (&str, &str) = ("Testing", "crash");
 
 pub(super) const HELP: Help = Help {

@@ -51,6 +51,8 @@ pub(super) struct NodeOptions {
     pub(super) cluster: Vec<ClusterNode>,
     #[command(flatten)]
     join: join::JoinOptions,
+    #[command(flatten)]
+    rejoin: Rejoin,
     /// File with the secret key by which the nodes of a cluster authenticate each other
     #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
@@ -75,11 +77,20 @@ pub(super) struct NodeOptions {
     pub(super) foreground: Option<(Foreground, AtShutdown)>,
 }
 
+#[derive(Args)]
+pub(super) struct Rejoin {
+    /// With an empty data directory, wait for the other nodes instead of creating a cluster. Restart the only node of a cluster with this
+    /// option before other nodes join it
+    #[arg(id = "rejoin", long, env = "RINGWISE_REJOIN")]
+    pub(super) is_given: bool,
+}
+
 impl NodeOptions {
     /// Returns the options of the only founder of a cluster.
     pub(super) fn single(
         common: Common,
         me: ClusterNode,
+        rejoin: Rejoin,
         key_file: PathBuf,
         links: LinkOptions,
         work: Work,
@@ -89,6 +100,7 @@ impl NodeOptions {
             id: Some(me.id),
             cluster: vec![me],
             join: join::JoinOptions::default(),
+            rejoin,
             key_file: Some(key_file),
             links,
             work,

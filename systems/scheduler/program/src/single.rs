@@ -1,7 +1,7 @@
-//! `scheduler serve` runs a cluster of one node, which also serves the page. Further nodes can join it later.
+//! `scheduler serve` runs a cluster of one node, which also serves the page. Further nodes can join it once it has `--rejoin`.
 
 use super::cluster::ClusterNode;
-use super::node::{self, NodeOptions};
+use super::node::{self, NodeOptions, Rejoin};
 use super::{CLIENT_PORT, Work};
 use clap::Args;
 use cli::network::free_ports::{self, LASTING};
@@ -11,6 +11,9 @@ use reactor::ExitError;
 use scheduler::{LINK_OFFSET, NodeKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+
+/// The default key file, in the data directory.
+const KEY_FILE: &str = "cluster.key";
 
 #[derive(Args)]
 #[command(mut_args = crate::drain::with_default)]
@@ -27,6 +30,8 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
+    rejoin: Rejoin,
+    #[command(flatten)]
     links: LinkOptions,
     #[command(flatten)]
     pub(super) work: Work,
@@ -39,7 +44,7 @@ pub(super) fn usual_data() -> Result<PathBuf, ExitError> {
 
 /// Returns the path of the key file in a data directory, and creates both on first use. Only their owner can read them.
 pub(super) fn own_key(data: &Path) -> Result<PathBuf, ExitError> {
-    let path = data.join("cluster.key");
+    let path = data.join(KEY_FILE);
     reactor::create_private_folder(data)
         .and_then(|()| cli::security::key_file::create_if_missing(&path))
         .map_err(|error| ExitError::unreadable(format!("{}: {error}", path.display())))?;
@@ -52,7 +57,7 @@ pub(super) fn serve(args: Serve) -> Result<(), ExitError> {
 
 /// Chooses the data directory and the ports, and creates the key.
 pub(super) fn node_options(args: Serve) -> Result<NodeOptions, ExitError> {
-    let Serve { mut common, port, link_port, key_file, links, work } = args;
+    let Serve { mut common, port, link_port, key_file, rejoin, links, work } = args;
     let data = common.data.take().map_or_else(usual_data, Ok)?;
     // A node would ignore the data of `scheduler up`, and start without its schedules.
     if data.join("members").exists() {
@@ -70,7 +75,13 @@ pub(super) fn node_options(args: Serve) -> Result<NodeOptions, ExitError> {
     let http = address(Some(port))?;
     let link = address(link_port.or(port.checked_add(LINK_OFFSET).filter(|_| port != 0)))?;
     let me = ClusterNode { id: 1, kind: NodeKind::Server, http, host: None, link, unresolved: None };
+    if rejoin.is_given && key_file.is_none() && !data.join(KEY_FILE).exists() {
+        return Err(ExitError::misuse(format!(
+            "{} has no {KEY_FILE}: copy it from another node, or start once without --rejoin to create a new cluster",
+            data.display()
+        )));
+    }
     let key_file = key_file.map_or_else(|| own_key(&data), Ok)?;
     common.data = Some(data);
-    Ok(NodeOptions::single(common, me, key_file, links, work))
+    Ok(NodeOptions::single(common, me, rejoin, key_file, links, work))
 }

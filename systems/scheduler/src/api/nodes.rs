@@ -22,6 +22,11 @@ fn add(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         Some(check) => check_join(node, id, check, call.now.at)?,
         None => list.set_plan(id, Plan::Stay),
     }
+    if list.nodes.len() > 1 && list.joined().count() == 1 && node.could_found_again(&list) {
+        let why = "the only node admits no other, because it would create a second cluster after the loss of its disk: restart it \
+                   with --rejoin";
+        return Err(Reply::error(409, why));
+    }
     let reply = describe_new(id, &list, node, call.now.at);
     Ok(propose(list, reply))
 }

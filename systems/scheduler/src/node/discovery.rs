@@ -205,8 +205,8 @@ impl Node {
             self.halt(cx);
             (self.config.process.fail)(&format!(
                 "the data belongs to a different cluster from that of {}, which has a member at this address. To \
-                 become that member, start this node with an empty --data directory, and with --join {} instead of --cluster",
-                sender.name, sender.location.http.0
+                 become that member, start this node with an empty --data directory, and add --rejoin",
+                sender.name
             ));
         }
     }

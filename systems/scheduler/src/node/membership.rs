@@ -2,6 +2,7 @@
 //! joining. The Raft group determines the standing: see [`consensus::Group::with_identity`].
 
 use super::{Node, Peer};
+use crate::config::Founding;
 use consensus::{IdentityError, Standing};
 use machine::{Instant, NodeId};
 
@@ -72,6 +73,12 @@ impl Node {
                      --cluster. To enter a running cluster, use --join instead"
                 ))
             }
+            _ if self.config.cluster.founding == Founding::Never && self.raft.cluster_id().is_none() => {
+                Some(format!(
+                    "{name} has no data, and waits for a majority of the other nodes. To create a new cluster instead, start it once \
+                 without --rejoin"
+                ))
+            }
             _ => Some(format!(
                 "{name} started without data and has not caught up yet, which needs a majority of nodes that have their data"
             )),
@@ -83,7 +90,7 @@ impl Node {
     pub(crate) fn incomplete_reason(&self, now: Instant) -> Option<String> {
         // While there is no leader, a node without data may belong to a new cluster that has not formed yet. A new
         // cluster has no jobs, so the node's empty copy is complete.
-        let is_catching_up = self.raft.leader().is_some();
+        let is_catching_up = self.raft.leader().is_some() || self.config.cluster.founding == Founding::Never;
         self.minority_reason(now).or_else(|| self.joining_reason(now).filter(|_| is_catching_up))
     }
 

@@ -5,6 +5,7 @@
 //! group, and is then dropped from the list, which makes it exit.
 
 use super::Node;
+use crate::config::Founding;
 use crate::members::{ListedNode, MemberList, Plan};
 use crate::state_machine::Operation;
 use consensus::Admission;
@@ -39,6 +40,14 @@ impl Node {
         let changed_at = if self.is_leader() { self.raft.last_index() } else { self.store.applied() };
         self.reconfiguration =
             Reconfiguration { changed_at, next_step_at: now, busy_until: now + REPEAT_AFTER };
+        if previous.joined().count() == 1
+            && self.member_list().joined().count() > 1
+            && self.could_found_again(self.member_list())
+        {
+            self.log(
+                "Would create a second cluster after the loss of its disk: restart this node with --rejoin",
+            );
+        }
         if self.is_leader() {
             let list = self.member_list().clone();
             for (one, other, verb) in [(&list, previous, "Added"), (previous, &list, "Removed")] {
@@ -49,10 +58,17 @@ impl Node {
         }
     }
 
+    /// Whether this node stays in `list`, and would create a cluster of its own after the loss of its disk.
+    pub(crate) fn could_found_again(&self, list: &MemberList) -> bool {
+        self.config.cluster.founding == Founding::Alone
+            && list.get(self.me.node.0).is_some_and(|me| me.plan == Plan::Stay)
+    }
+
     pub(super) fn update_roster(&mut self) {
         // Setting a roster (the Raft group's list of admitted nodes) tells the group that the cluster already exists. While the member list
-        // is still the configured one (version 0), the cluster may not have been founded yet, so no roster is set.
-        if self.member_list().version == 0 {
+        // is still the configured one (version 0), the cluster may not have been founded yet, so no roster is set unless this node
+        // must not found it.
+        if self.member_list().version == 0 && self.config.cluster.founding != Founding::Never {
             return;
         }
         let admission = |node: &ListedNode| match node.plan {

@@ -8,8 +8,8 @@ use machine::NodeId;
 use reactor::{ExitError, fatal};
 use scheduler::cron::{CronConfig, Helpers, Launcher};
 use scheduler::{
-    Access, ApiConfig, ClusterConfig, Logger, MemberList, NodeKind, ProcessConfig, Severity, StorageConfig,
-    WorkerConfig,
+    Access, ApiConfig, ClusterConfig, Founding, Logger, MemberList, NodeKind, ProcessConfig, Severity,
+    StorageConfig, WorkerConfig,
 };
 use std::fs;
 use std::io::ErrorKind;
@@ -32,6 +32,11 @@ pub(super) fn cluster(
         members: nodes.iter().map(|node| node.member(args.announced_host(node))).collect(),
         links: nodes.iter().map(|node| (NodeId(node.id), node.link_address())).collect(),
         joined,
+        founding: match args.cluster.len() {
+            1.. if args.rejoin.is_given => Founding::Never,
+            1 => Founding::Alone,
+            _ => Founding::Together,
+        },
         first_leader: servers.map(|node| node.id).min().map(NodeId),
         key,
         key_file: key_file.map(|path| path.to_string_lossy().into()),
