@@ -15,6 +15,7 @@ from support.ports import free_ports
 from dht.framed import Client
 from support.processes import Process
 from support.programs import DHT
+from support.resp import Wire
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -86,6 +87,35 @@ def test_keys_lie_where_clients_of_the_classic_table_look():
             for number, client in enumerate(direct):
                 value = f"value of {key}" if number == expected else "NONE"
                 assert client.ask(f"get {key}".encode()) == value.encode(), (key, number)
+
+
+def test_md5_mod_refuses_the_keys_of_other_nodes(tmp_path):
+    own, *_ = (key for key in map(str, range(99)) if node_of(key, 2) == 0)
+    foreign, stored, *_ = (key for key in map(str, range(99)) if node_of(key, 2) == 1)
+    with Server("--data", tmp_path / "data") as alone, Wire(alone.resp) as wire:
+        wire.ask("SET", stored, "misplaced")
+        wire.ask("SAVE")
+    file = tmp_path / "nodes.json"
+    file.write_text(json.dumps({n: {"ip": "127.0.0.1", "port": port} for n, port in enumerate(free_ports(2))}))
+    with Node("--nodes", file, "--id", 0, "--data", tmp_path / "data") as node, Wire(node.resp) as wire:
+        assert wire.ask("SET", own, 1) == b"+OK\r\n"
+        for request in [
+            ["SET", foreign, 1],
+            ["GET", foreign],
+            ["GET", stored],
+            ["MSET", own, 2, foreign, 2],
+            ["RENAME", own, foreign],
+            ["BLPOP", foreign, 0],
+            ["EVAL", "return redis.call('SET', ARGV[1], 1)", 0, foreign],
+        ]:
+            assert b"belongs to node 1" in wire.ask(*request), request
+        assert b"belongs to node 1" in Client(node.frame).ask(f"put {foreign} 1".encode())
+        assert wire.ask("READONLY") == b"+OK\r\n" and b"belongs to node 1" in wire.ask("SET", stored, 1)
+        assert wire.ask("DBSIZE") == b":2\r\n"
+        for rule, options in [("+@all", []), ("-@dangerous", ["--scan"])]:
+            wire.ask("ACL", "SETUSER", "default", rule, "+info")
+            export = subprocess.check_output([DHT, "export", *options, node.keys["resp"]], timeout=WAIT_SECONDS_MAX)
+            assert b"misplaced" in export
 
 
 def test_a_killed_node_is_a_sentence_and_one_that_is_back_works_again():

@@ -34,7 +34,7 @@ use crate::message::{ClientLoad, DhtContext, LogState};
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
 use client_info::{ClientInfo, Purpose};
-use client_limits::{ClientCounts, IDLE_INTERVAL, reject};
+use client_limits::{ClientCounts, IDLE_INTERVAL, TOO_MANY_CLIENTS, reject};
 use core::time::Duration;
 use dht_data::acl::table::UserTable;
 use dht_data::acl::user::PasswordHash;
@@ -154,7 +154,7 @@ impl Clients {
         cx: &mut impl DhtContext,
     ) -> bool {
         if self.counts.is_full(self.sessions.len(), self.limits.clients_max) {
-            reject(conn, port == Port::FramedText, cx);
+            reject(conn, port == Port::FramedText, TOO_MANY_CLIENTS, cx);
             return false;
         }
         let cores = u64::from(self.shard.cores);

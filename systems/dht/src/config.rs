@@ -16,6 +16,7 @@ use dht_data::config::nodes::Node;
 use dht_data::config::renamed_commands::RenamedCommands;
 use dht_data::config::settings::Settings;
 use machine::WallTime;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The configuration of a [`Dht`](crate::Dht). The default describes a single node that has no listeners, stores nothing on disk, and
@@ -91,6 +92,8 @@ pub struct Hooks {
     pub terminate: Option<fn()>,
     /// Logs a warning for the operator.
     pub warn: Option<fn(&str)>,
+    /// If this is set, a client for whose address it returns false is refused while the default user has no password.
+    pub is_nearby: Option<fn(IpAddr) -> bool>,
     /// Receives the cause of a failure that the program must handle.
     pub exit_report: ExitReport,
 }

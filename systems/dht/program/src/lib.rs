@@ -17,6 +17,7 @@ mod host;
 mod limits;
 mod listeners;
 mod loading;
+mod nearby;
 mod nodes_file;
 mod picked_ports;
 mod redis_options;
@@ -258,8 +259,10 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     };
     let acl = args.acl.access_control(&args.limits, &users)?;
     let mut common = args.common.clone();
+    let refuses_public = args.ports.open_nearby && !common.insecure_open;
+    common.insecure_open |= refuses_public;
     if args.ports.as_redis_server && args.ports.has_tcp() && acl.is_open() {
-        redis_server::protect(&mut common);
+        redis_server::protect(&mut common, refuses_public);
     }
     let common = &common;
     let (mut ports, guard) = (Ports::on_all_addresses(common), Guard::Token(!acl.is_open()));
@@ -315,6 +318,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let tls = args.tls.setup(&args.ports.tls, &listeners, this.as_ref(), args.cluster.tls_addresses()?)?;
     storage.prepare()?;
     settings.limits.cluster_enabled = cluster_enabled;
+    settings.limits.md5_share = this.as_ref().and_then(This::md5_share);
     settings.limits.has_parallel_pipelines = args.parallel_pipelines && !args.strict_pipelines;
     let pid = std::process::id();
     let ready = format!("READY dht {listeners} pid={pid}");
@@ -355,6 +359,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         hooks: Hooks {
             terminate: Some(reactor::terminate),
             warn: Some(|sentence| logs::say(Level::Warn, sentence)),
+            is_nearby: refuses_public.then_some(nearby::is_nearby),
             ..Hooks::default()
         },
         ..Config::default()

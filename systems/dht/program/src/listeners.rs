@@ -56,6 +56,9 @@ pub(super) struct PortOptions {
     /// The program was called as redis-server, so it opens the ports for framed text and metrics only on request
     #[arg(long, hide = true)]
     pub(super) as_redis_server: bool,
+    /// The program runs in the container image, so it serves private and directly connected networks without a password
+    #[arg(long, hide = true)]
+    pub(super) open_nearby: bool,
     #[command(flatten)]
     pub(super) tls: AcceptOptions,
 }

@@ -27,8 +27,12 @@ pub(super) fn announce_ready(has_tcp: bool) {
 }
 
 /// Applies `protected-mode` to a server without a password. Redis then serves only local clients, even if it binds all interfaces.
-pub(super) fn protect(common: &mut Common) {
-    let warning = if common.insecure_open && !common.main_address().is_loopback() {
+/// `refuses_public` is true if the server is open only to [nearby](super::nearby) clients.
+pub(super) fn protect(common: &mut Common, refuses_public: bool) {
+    let is_open = common.insecure_open && !common.main_address().is_loopback();
+    let warning = if is_open && refuses_public {
+        "clients in private networks can use the server without a password, and others are refused: set one with --requirepass"
+    } else if is_open {
         "everybody who can reach the server can use it without a password: set one with --requirepass"
     } else if common.addresses().iter().any(|ip| ip.is_unspecified()) {
         let local = IpList::new(common.addresses().iter().filter_map(without_wildcard));

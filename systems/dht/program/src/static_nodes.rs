@@ -8,10 +8,11 @@ use crate::nodes_file::{self, FRAME_PORT, PLACEMENTS};
 use clap::Args;
 use cli::options::values::one_of;
 use dht::TlsAddress;
-use dht::nodes::{Node, Rule};
+use dht::nodes::{Md5Share, Node, Rule};
 use machine::NodeId;
 use reactor::ExitError;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -133,6 +134,12 @@ impl This {
             Rule::Md5Mod => Vec::new(),
             Rule::Ring => self.nodes.clone(),
         }
+    }
+
+    /// Returns this node's keys if `md5-mod` divides the keys among several nodes.
+    pub(crate) fn md5_share(&self) -> Option<Md5Share> {
+        let count = NonZeroU16::new(self.nodes.len().try_into().ok()?)?;
+        (self.placement == Rule::Md5Mod && count.get() > 1).then_some(Md5Share { node: self.id, count })
     }
 
     /// Returns the cores to run on. With `md5-mod` placement, these are the `chosen` cores, and an empty list means the default.

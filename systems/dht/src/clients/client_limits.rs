@@ -79,14 +79,22 @@ impl ClientCounts {
     }
 }
 
-/// Sends an error to a connection that exceeds `maxclients`, and closes it.
-pub(super) fn reject(conn: ConnId, is_framed: bool, cx: &mut impl Context) {
-    let text = "max number of clients reached";
+/// The code and the text of the error for a connection that exceeds `maxclients`.
+pub(super) const TOO_MANY_CLIENTS: (&str, &str) = ("ERR", "max number of clients reached");
+/// Clients recognize Redis's protected mode by the code `DENIED`.
+pub(super) const PUBLIC_CLIENT: (&str, &str) = (
+    "DENIED",
+    "the server has no password, so it refuses clients with a public address: set a password with --requirepass, or allow \
+     everybody with --protected-mode no",
+);
+
+/// Sends an error to a new connection, and closes it.
+pub(super) fn reject(conn: ConnId, is_framed: bool, (code, text): (&str, &str), cx: &mut impl Context) {
     let mut bytes = Vec::new();
     if is_framed {
         wire::frame::write_reply(&mut bytes, wire::frame::Reply::Failure(text.as_bytes()));
     } else {
-        bytes.extend_from_slice(format!("-ERR {text}\r\n").as_bytes());
+        bytes.extend_from_slice(format!("-{code} {text}\r\n").as_bytes());
     }
     cx.write(conn, &bytes);
     cx.close(conn);

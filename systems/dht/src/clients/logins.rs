@@ -1,6 +1,7 @@
 //! Tracks the user of each session, and applies changed user definitions to the sessions of this core.
 
-use super::Clients;
+use super::client_limits::{PUBLIC_CLIENT, reject};
+use super::{Clients, Port};
 use crate::clients::client_info::Login;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
@@ -62,6 +63,15 @@ impl Session {
 }
 
 impl Clients {
+    /// Refuses a new client that has a public address, unless it needs a password. Returns whether the client was refused.
+    pub(crate) fn refuse_public(&self, conn: ConnId, port: Port, cx: &mut impl Context) -> bool {
+        let is_open = self.users.is_open();
+        if is_open {
+            reject(conn, port == Port::FramedText, PUBLIC_CLIENT, cx);
+        }
+        is_open
+    }
+
     /// Gives each session the new rules of its user, and returns the connections whose user was modified or deleted. If a client's user was
     /// deleted, or if the client has lost access to a subscribed channel, the client is closed after its outstanding replies have been
     /// sent.

@@ -292,6 +292,9 @@ impl ScriptHost<'_, '_, '_> {
         if longest > limits.value_max {
             return Err(Error::VALUE_TOO_LONG);
         }
+        if let Some(share) = limits.md5_share {
+            command.keys_of(words).try_for_each(|key| share.check(key))?;
+        }
         let is_on_other_node = self.keyspace.has_other_nodes
             && self.environment.scope.is_none()
             && !command.keys_of(words).all(|key| self.keyspace.owns(key));

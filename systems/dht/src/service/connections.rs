@@ -23,7 +23,15 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) {
         match self.listeners.get(listener) {
-            Some(Listener::Clients(port, at)) => self.open_session(conn, from, port, Some(at), cx),
+            Some(Listener::Clients(port, at)) => {
+                let is_public = matches!((&from, self.node.config.hooks.is_nearby),
+                    (Address::Ip(from), Some(is_nearby)) if !is_nearby(from.ip()));
+                if is_public && self.clients.refuse_public(conn, port, cx) {
+                    self.engine.stats.counters.rejected += 1;
+                } else {
+                    self.open_session(conn, from, port, Some(at), cx);
+                }
+            }
             Some(Listener::Metrics) => self.metrics_server.on_open_from(conn, &from, cx),
             Some(Listener::Links) => {
                 self.engine.role.replica_mut().expect("core 0 has the replica").accept(conn, from, cx);

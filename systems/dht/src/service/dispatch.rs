@@ -119,6 +119,7 @@ impl Dht {
             && !self.engine.data.is_monitored()
             && command.takes(parsed.words.len())
             && self.check_key_length(parsed.words[1]).is_ok()
+            && self.node.limits().md5_share.is_none_or(|share| share.check(parsed.words[1]).is_ok())
             && self.check_slots(session, &[slot]).is_ok()
             && self.engine.slots().serves(slot)
     }
@@ -178,6 +179,12 @@ impl Dht {
         }
         command.keys_of(words).try_for_each(|key| self.check_key_length(key))?;
         self.permissions().check(session, command, words, cx)?;
+        // After READONLY, a client may read the foreign keys that the node holds, so that `dht export --scan` finds them.
+        if let Some(share) = self.node.limits().md5_share
+            && (command.has(WRITE) || !session.preferences.accepts_stale_reads)
+        {
+            command.keys_of(words).try_for_each(|key| share.check(key))?;
+        }
         let slots: SmallVec<Slot, 16> = if command.has_one_key {
             SmallVec::from([parsed.key.0])
         } else {

@@ -131,6 +131,9 @@ impl Dht {
         self.permissions()
             .check(session, command, words, cx)
             .inspect_err(|error| self.engine.stats.refused(Some(command), error))?;
+        if let Some(share) = self.node.limits().md5_share.filter(|_| value.is_some()) {
+            share.check(key)?;
+        }
         let slot = state::Slot::of(key);
         let (node, _) = self.engine.cluster.owner(slot);
         if node == self.node.shard.node {

@@ -35,7 +35,9 @@ impl Dht {
             unreachable!("a container has been resolved")
         };
         session.info.note_command(request.command);
-        if self.node.config.replication.is_some()
+        let selects_foreign_keys = self.node.limits().md5_share.is_some()
+            && matches!(request.command.name, "readonly" | "readwrite");
+        if (self.node.config.replication.is_some() || selects_foreign_keys)
             && self.gateway().execute_routing_command(session, request.command)
         {
             return;

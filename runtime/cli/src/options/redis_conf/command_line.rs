@@ -24,7 +24,7 @@ pub(in crate::options) enum Defaults {
     RedisConf,
     /// The data is persistent, and there is only one port.
     RedisServer,
-    /// The port is open to the network, even without a password.
+    /// The port is open to private networks, even without a password.
     RedisImage,
 }
 

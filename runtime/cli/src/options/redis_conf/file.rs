@@ -154,8 +154,8 @@ impl File {
         }
         if defaults == Defaults::RedisImage {
             self.set_default("bind", "* -::*");
-            if self.get("insecure-open").is_none() {
-                self.set_default("protected-mode", "no");
+            if self.get("insecure-open").or(self.get("protected-mode")).is_none() {
+                self.set("open-nearby", "true".to_owned());
             }
         }
         for (option, lines) in [("acl-users", &self.users), ("renamed-commands", &self.renames)] {

@@ -3,6 +3,7 @@
 use crate::config::DATABASES;
 use crate::config::eviction_policy::EvictionPolicy;
 use crate::config::memory_amount::MemoryShare;
+use crate::config::nodes::Md5Share;
 use crate::config::output_limits::OutputLimits;
 
 /// Each limit, and what happens when it is reached.
@@ -51,6 +52,8 @@ pub struct Limits {
     pub slow_max: u32,
     /// Events that take at least this many milliseconds are recorded for the LATENCY command; 0 for none.
     pub latency_ms: u64,
+    /// Present on a static node that accepts only the keys that `md5-mod` assigns to it.
+    pub md5_share: Option<Md5Share>,
     /// The number of databases that clients can select. If the keys are divided among several nodes, only database 0 exists.
     pub databases: u8,
     /// Whether the server presents itself as a cluster (`cluster-enabled`) or as a standalone Redis.
@@ -83,6 +86,7 @@ impl Default for Limits {
             slow_us: 10_000,
             slow_max: 128,
             latency_ms: 0,
+            md5_share: None,
             databases: DATABASES,
             cluster_enabled: true,
             idle_max_s: 0,
@@ -95,9 +99,9 @@ impl Limits {
     /// Copies from `new` the limits that can change while the service runs.
     pub fn reload(&mut self, new: &Self) {
         let Self { key_max, value_max, request_max, pending_max, buffered_max, reply_max, .. } = *self;
-        let Self { databases, cluster_enabled, has_parallel_pipelines, .. } = *self;
+        let Self { md5_share, databases, cluster_enabled, has_parallel_pipelines, .. } = *self;
         *self = Self { key_max, value_max, request_max, pending_max, buffered_max, reply_max, ..*new };
-        (self.databases, self.cluster_enabled) = (databases, cluster_enabled);
+        (self.md5_share, self.databases, self.cluster_enabled) = (md5_share, databases, cluster_enabled);
         self.has_parallel_pipelines = has_parallel_pipelines;
     }
 }

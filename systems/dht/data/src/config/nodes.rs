@@ -1,11 +1,13 @@
 //! Static nodes. The keys are spread over several processes according to a fixed list of nodes. All nodes and clients have the same list.
 //!
 //! Nodes negotiate nothing at run time, because the same list and rule always map a key to the same node. With [`Rule::Md5Mod`], clients
-//! compute each key's node, and every node stores any key that it receives. With [`Rule::Ring`], [`Placement`] divides the slots among all
+//! compute each key's node, and a node refuses the keys of other nodes. With [`Rule::Ring`], [`Placement`] divides the slots among all
 //! cores of all nodes, so adding a node moves few keys. Two nodes with different lists could each consider the other to be a key's owner,
 //! so nodes compare the [fingerprint] of their lists before they forward requests.
 
+use crate::protocol::errors::Result as Outcome;
 use core::fmt;
+use core::num::NonZeroU16;
 use machine::{CoreId, NodeId};
 use md5::{Digest as _, Md5};
 use state::hash::hash64;
@@ -75,6 +77,28 @@ impl Nodes {
     #[must_use]
     pub fn all(&self) -> &[Node] {
         &self.nodes
+    }
+}
+
+/// The keys that [`Rule::Md5Mod`] assigns to one of several nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Md5Share {
+    pub node: NodeId,
+    /// The number of nodes in the list.
+    pub count: NonZeroU16,
+}
+
+impl Md5Share {
+    /// # Errors
+    /// Fails if the key belongs to another node.
+    pub fn check(self, key: &[u8]) -> Outcome {
+        match md5_mod(key, self.count.get().into()) {
+            owner if owner == self.node.0 => Ok(()),
+            owner => Err(format!(
+                "ERR the key belongs to node {owner}: send it there, as `dht client --nodes` does, or use --placement ring for Redis clients"
+            )
+            .into()),
+        }
     }
 }
 

@@ -29,6 +29,7 @@ pub(super) fn connect(address: &str, access: &Access<'_>) -> Result<Connection, 
 }
 
 pub(super) fn export(mut server: Connection, output: &mut Output<impl Write>) -> Result<LeftOut, ExitError> {
+    include_foreign_keys(&mut server)?;
     let databases = databases_to_read(&mut server)?;
     match server.call(&[b"FUNCTION", b"LIST", b"WITHCODE"], |reply| array(reply, library_code))? {
         Ok(libraries) => libraries.iter().try_for_each(|code| output.library(code))?,
@@ -43,6 +44,16 @@ pub(super) fn export(mut server: Connection, output: &mut Output<impl Write>) ->
         Export { source: Source::new(server)?, output, database: 0, left_out: LeftOut::default() };
     databases.into_iter().try_for_each(|database| export.read_database(database))?;
     Ok(export.left_out)
+}
+
+/// Sends READONLY, after which a static node also serves the keys that `md5-mod` assigns to other nodes. On a replicated node, READONLY
+/// would allow stale reads, so it is not sent there. Only such a node knows the command SENTINEL, whatever the user's permissions are.
+fn include_foreign_keys(server: &mut Connection) -> Result<(), ExitError> {
+    let error = server.call(&[b"SENTINEL", b"MYID"], error_text)?;
+    if error.is_some_and(|error| Refusal::of(&error) == Refusal::General(Detail::UnknownCommand)) {
+        server.call(&[b"READONLY"], |_| ())?;
+    }
+    Ok(())
 }
 
 struct Export<'a, W> {
