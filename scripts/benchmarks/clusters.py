@@ -2,6 +2,7 @@
 
 import json
 import signal
+from ipaddress import ip_address
 from pathlib import Path
 from tempfile import mkdtemp
 from typing import Any
@@ -58,15 +59,18 @@ class Dht(Cluster):
     def __init__(self, bed: Testbed) -> None:
         super().__init__(bed)
         self.options: dict[int, list[Any]] = {}
+        # The founder with the lowest address creates the cluster.
+        self.founders = dict(zip(THREE, sorted((own_host() for _ in THREE), key=ip_address), strict=True))
 
     def form(self) -> None:
         for node in THREE:
             self.add(node)
 
     def add(self, node: int, *options: object) -> None:
-        """Starts a new node. Every node after the first joins through the first."""
-        join = ["--join", "{}:{}".format(*self.addresses[1])] if self.addresses else []
-        self.addresses[node], self.options[node] = (own_host(), DHT_PORT), [*options, *join]
+        """Starts a new node. The first three nodes form the cluster, and later nodes join them."""
+        join = ",".join(f"{host}:{DHT_PORT}" for host in self.founders.values())
+        self.addresses[node] = (self.founders.get(node) or own_host(), DHT_PORT)
+        self.options[node] = [*options, "--join", join]
         self.start(node)
 
     def start(self, node: int) -> None:

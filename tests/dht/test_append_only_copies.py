@@ -8,7 +8,6 @@ import signal
 import time
 
 import pytest
-from support.ports import claim
 from support.programs import DHT
 from support.redis_server import Redis, installed
 from support.resp import Wire
@@ -16,6 +15,7 @@ from support.timeouts import STABLE_ELECTIONS
 from support.waiting import until
 
 from dht.background import repeating
+from dht.cluster.replicas import founders
 from dht.contents import ask_all
 from dht.volumes import Volume
 from dht.workload import check_same, commands_of, episodes, run
@@ -216,10 +216,9 @@ def test_turning_appendonly_on_at_a_start_makes_the_files_current(tmp_path, earl
 
 def test_each_node_of_a_cluster_keeps_its_own_files_current(tmp_path):
     options = [*SETTINGS, *STABLE_ELECTIONS, "--key-file", tmp_path / "key", "--frame-port=0", "--metrics-port=0"]
-    link = claim()
-    leader = Volume(tmp_path / "leader", *options, "--link-port", link).start()
-    follower = Volume(tmp_path / "follower", *options, "--link-port=0", "--join", f"127.0.0.1:{leader.resp[1]}@{link}")
-    follower.start()
+    leader, follower = (
+        Volume(tmp_path / name, *options, *member).start() for name, member in zip("ab", founders(2), strict=True)
+    )
     until(lambda: leader.ask("SET", "key", "first") == b"OK", "a leader")
     until(lambda: follower.ask("GET", "key") == b"first", "the follower")
     until(lambda: in_copy(follower, tmp_path / str(time.time_ns())) == b"first", "the follower's files")

@@ -5,7 +5,6 @@ import signal
 import subprocess
 
 import pytest
-from support.ports import claim
 from support.processes import Process
 from support.programs import DHT
 from support.redis_server import Redis, installed
@@ -13,7 +12,7 @@ from support.resp import Wire, encoded
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.cluster.replicas import ask
+from dht.cluster.replicas import ask, founders
 from dht.disks import memory_disk
 from dht.memory import peak_mib
 from dht.volumes import Volume, next_second
@@ -186,10 +185,8 @@ def test_shutdown_returns_after_a_dump_with_the_writes_of_other_clients(tmp_path
 
 def test_every_member_of_a_cluster_writes_a_last_dump(tmp_path):
     options = ["--key-file", tmp_path / "key", "--frame-port=0", "--metrics-port=0", "--spread=always"]
-    link = claim()
-    first = Volume(tmp_path / "0", *options, "--link-port", link).start()
-    options += ["--link-port=0", "--join", f"127.0.0.1:{first.resp[1]}@{link}"]
-    nodes = [Volume(tmp_path / name, *options).start() for name in "12"] + [first]
+    first, *others = (Volume(tmp_path / str(n), *options, *member).start() for n, member in enumerate(founders(3)))
+    nodes = [*others, first]
     until(lambda: first.ask("SET", "key", "shared") == b"OK", "a leader")
     for node in nodes:
         until(lambda node=node: node.ask("SAVE") == b"OK" and b"shared" in node.dump.read_bytes(), "the key")

@@ -15,6 +15,7 @@ from support.programs import DHT
 from support.timeouts import STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
+from dht.cluster.replicas import founders
 from dht.server import AS_CLUSTER, Server
 
 CA = Authority()
@@ -185,9 +186,10 @@ def test_sentinel_clients_get_the_address_for_their_connection(tmp_path):
     options = ["--port", 0, "--tls-port", 0, *NAMED.server_options(), "--cluster-announce-hostname", "localhost"]
     options += ["--key-file", tmp_path / "key", *STABLE_ELECTIONS]
     with contextlib.ExitStack() as stack:
-        leader = stack.enter_context(Node(*options, "--data", tmp_path / "1"))
-        options += ["--join", leader.keys["resp"]]
-        second, third = (stack.enter_context(Node(*options, "--data", tmp_path / name)) for name in "23")
+        leader, second, third = (
+            stack.enter_context(Node(*options, *member, "--data", tmp_path / str(number)))
+            for number, member in enumerate(founders(3))
+        )
         dht("cluster", "status", "--wait", "60s", "--server", third.url, *DIAL)
         sentinel = redis.Sentinel([("localhost", third.tls_port)], sentinel_kwargs=tls_settings(), **tls_settings())
         assert sentinel.discover_master("mymaster") == ("localhost", leader.tls_port)

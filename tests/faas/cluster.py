@@ -78,12 +78,12 @@ class Cluster(contextlib.ExitStack):
         self.wait_until_whole()
 
     def start_nodes(self):
-        ports = [(claim(), claim()) for _ in range(3)]
+        ports = sorted(((claim(), claim()) for _ in range(3)), key=lambda pair: pair[1])
+        join = ["--join", ",".join(f"127.0.0.1:{port}@{link}" for port, link in ports)]
         nodes = []
         for number, (port, link) in enumerate(ports, 1):
             files = ["--data", self.folder / f"dht-{number}", "--key-file", self.folder / "key"]
             listen = ["--port", port, "--link-port", link, "--frame-port", 0, "--metrics-port", claim()]
-            join = ["--join", "127.0.0.1:{}@{}".format(*ports[0])] if nodes else []
             nodes.append(self.run(f"dht-{number}", "dht", "serve", *files, *listen, *join))
         return nodes
 

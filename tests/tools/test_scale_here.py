@@ -192,11 +192,11 @@ def test_the_leader_is_killed_and_restarted(scale, tmp_path):
 
 
 def test_a_shard_joins_and_another_is_drained(scale, tmp_path):
-    scenario = """step = [{ shards = 1, nodes = 1 }]
-        event = [{ second = 0, what = "join", shard = 1 }, { second = 0, what = "drain", shard = 0 }]"""
+    scenario = """step = [{ shards = 2, nodes = 2 }]
+        event = [{ second = 0, what = "join", shard = 2 }, { second = 0, what = "drain", shard = 0 }]"""
     step = run_shards(scale, tmp_path, scenario)
     joined, drained = step["events"]
-    assert (joined["what"], drained["what"]) == ("shard 1 joined", "shard 0 drained"), step
+    assert (joined["what"], drained["what"]) == ("shard 2 joined", "shard 0 drained"), step
     assert joined["finished"] <= drained["second"], step
 
 

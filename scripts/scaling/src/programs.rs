@@ -105,13 +105,14 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Returns the `--shard` and `--join` options of node `id`. The nodes that exist from the start of the step join through
-    /// node 0. A node that joins later gets the addresses of all initial nodes, because an injected fault may have taken node 0 down.
+    /// Returns the `--shard` and `--join` options of node `id`. The nodes of shard 0 form the cluster. If that is only one node, all
+    /// initial nodes do. A node that joins later gets all initial nodes too, because an injected fault may have taken shard 0 down.
     fn membership_options(&self, id: usize) -> String {
-        let seeds = &self.nodes[..if id < self.size.nodes { id.min(1) } else { self.size.nodes }];
+        let per_shard = self.size.nodes_per_shard();
+        let seeds = &self.nodes[..if id < self.size.nodes && per_shard > 1 { per_shard } else { self.size.nodes }];
         let joins: Vec<String> =
             seeds.iter().map(|seed| format!("--join {}", seed.socket(DHT_RESP))).collect();
-        format!("--shard {} {}", shard_name(id / self.size.nodes_per_shard()), joins.join(" "))
+        format!("--shard {} {}", shard_name(id / per_shard), joins.join(" "))
     }
 
     fn front_line(&self) -> String {

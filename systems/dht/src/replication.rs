@@ -17,6 +17,7 @@ mod checks;
 mod clocks;
 pub(crate) mod directive;
 pub(crate) mod exit;
+mod growth;
 mod health;
 mod host_names;
 mod install;

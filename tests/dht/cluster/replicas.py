@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from support.namespaces import host, inside
-from support.ports import address, own_host
+from support.ports import address, claim, own_host
 from support.processes import Process
 from support.programs import LOADGEN
 from support.resp import Wire, decoded
@@ -37,6 +37,14 @@ Address = tuple[str, int]
 def ask(at: Address, *words: object) -> Any:
     with Wire(at) as wire:
         return decoded(wire.ask(*words))
+
+
+def founders(count: int) -> list[list[object]]:
+    """Returns the options with which each of `count` nodes on 127.0.0.1 forms a cluster. The first node creates it."""
+    links = sorted(claim() for _ in range(count))
+    # Only the link port of an address in --join is dialled.
+    join = ",".join(f"127.0.0.1:{PORT}@{link}" for link in links)
+    return [["--link-port", link, "--join", join] for link in links]
 
 
 class Processes:
@@ -143,11 +151,22 @@ class Cluster(Processes):
 
     def add(self, node: Node, through: Node | None, *options: object) -> None:
         """Starts a node, which joins the cluster of the node `through`, and waits until it answers."""
+        is_second = len(self.addresses) == 1 and node not in self.addresses
         self.addresses[node] = (self.host(node), self.port)
         joining = ["--join", self.endpoint(through)] if through else []
         self.serve(node, "--key-file", self.key, *self.login, *self.options, *options, *joining)
         self.addresses[node] = self.listener(node, "resp")
         until(lambda: self.check_running() or ask(self.addresses[node], "PING"), f"a reply from node {node}")
+        if is_second and through:
+            self.let_grow(through, self.endpoint(node))
+
+    def let_grow(self, first: Node, other: str) -> None:
+        """Restarts the only node of a cluster with the address `other` in its --join, so that it admits other nodes."""
+        until(lambda: "created a cluster" in self.log(first).read_text(errors="replace"), "the cluster to be created")
+        self.stop(first)
+        self.commands[first] += ["--join", other]
+        self.start(first)
+        self.await_ready(first)
 
     def serve(self, node: Node, *options: object) -> None:
         """Starts `dht serve` with only the node's address, its directory and these options, and does not wait."""

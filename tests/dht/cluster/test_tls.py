@@ -44,6 +44,7 @@ class Relayed(Cluster):
 
     def launch(self, node, *options, program=DHT):
         """Starts or restarts a node."""
+        is_second = len(self.addresses) == 1 and node not in self.addresses
         if node in self.processes:
             self.stop(node)
         else:
@@ -54,6 +55,8 @@ class Relayed(Cluster):
         self.program = program
         joining = ["--advertise", self.advertised[node], "--join", f"{self.advertised[1]}:{PORT}"]
         self.serve(node, "--key-file", self.key, *joining, *QUICK_ELECTIONS, *options)
+        if is_second:
+            self.let_grow(1, f"{self.advertised[node]}:{PORT}")
 
     def await_links(self, node, **expected):
         def counts():

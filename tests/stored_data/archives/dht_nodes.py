@@ -63,8 +63,9 @@ def write_cluster(folder, shards):
     """Stores every type and a function, on one node, or on a replicated node for each entry of `shards`."""
     hosts = [NODE_HOST.format(n + 1) for n in range(len(shards) or 1)]
     nodes = [["--data", f"d{n}", "--listen", host, "--port", str(NODE_PORT)] for n, host in enumerate(hosts)]
+    join = ",".join(f"{host}:{NODE_PORT}" for host, shard in zip(hosts, shards) if shard == shards[0])
     for node, shard in zip(nodes, shards):
-        node += ["--key-file", "key", *(["--join", FIRST_NODE] if node is not nodes[0] else [])]
+        node += ["--key-file", "key", "--join", join]
         node += ["--shard", shard] if shard != shards[0] else []
     (folder / "key").write_text(os.urandom(32).hex())
     with dht_nodes(nodes, folder):

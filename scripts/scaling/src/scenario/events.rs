@@ -199,6 +199,9 @@ impl ClusterModel {
             if shard != shards {
                 return Err(format!("the next new shard has the number {shards}"));
             }
+            if self.size.nodes == 1 {
+                return Err("a cluster of one node admits no other node without a restart".to_owned());
+            }
             self.size.nodes += self.size.nodes_per_shard();
             self.size.shards = Some(shards + 1);
             return Ok(());

@@ -7,7 +7,7 @@ pub(super) const HELP: Help = Help {
         "dht serve --data keys",
         "dht serve --durability memory --max-memory 2gb --max-memory-policy allkeys-lru",
         "dht cluster status",
-        "dht serve --port 6380 --data node2 --key-file key --join 127.0.0.1:6379",
+        "dht serve --port 6380 --data node2 --key-file key --join 127.0.0.1:6379,127.0.0.1:6380,127.0.0.1:6381",
         "dht client --host 10.0.0.1",
         "dht cluster rebalance --dry-run",
         "dht cluster drain second --rate 50mb",

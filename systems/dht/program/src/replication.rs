@@ -39,8 +39,8 @@ pub(super) struct ReplicationOptions {
     #[arg(long, env = "RINGWISE_DHT_ACCEPT_KEY_FILE", value_name = "FILE")]
     accept_key_file: Option<PathBuf>,
     /// Join the cluster of the node with this address. PORT is that node's --port; add @LINKPORT if that node has a --link-port.
-    /// Without this option, a new node creates a cluster. If all nodes have the same list, which names every one of them, they form a
-    /// cluster once all of them are running and at most one has keys. Repeatable
+    /// If all nodes have the same list, which names every one of them, they form a cluster once all of them are running and at most one
+    /// has keys. Without this option, a new node runs alone, and admits no other node. Repeatable
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT[@LINKPORT]", value_parser = link_address)]
     join: Vec<Address>,
     /// Name of this node's shard. With --join, the node joins the shard of this name. If there is no such shard, the node creates it,

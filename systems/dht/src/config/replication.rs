@@ -25,9 +25,12 @@ pub struct Replication {
     /// A copy of [`TlsSetup::announced`](crate::TlsSetup::announced), which this node sends to the other members.
     pub(crate) tls_address: TlsAddress,
     /// The `links` addresses of some nodes of the cluster to join. If the list is empty and this node is not in a cluster yet, it creates
-    /// one. If the list names this node too and is the same on all listed nodes, they form a cluster once all of them are running and at
-    /// most one has keys.
+    /// one, which admits no other node until the list names one. If the list names this node too and is the same on all listed nodes,
+    /// they form a cluster once all of them are running and at most one has keys.
     pub join: Vec<Address>,
+    /// Lets a lone node admit others although `join` names no other node. The node then creates a second cluster if it loses its disk
+    /// while the others are down. Simulations set this to cover clusters whose first node has no `join`. The default is false.
+    pub grows_without_join: bool,
     /// The name of this node's shard, which must not be empty. If the cluster has no shard with this name, a joining node creates the
     /// shard. With `None`, a joining node enters the shard of the node that it contacts through `join`, and a node that creates a cluster
     /// calls its shard `main`.
@@ -72,6 +75,7 @@ impl Replication {
             host: None,
             tls_address: TlsAddress::default(),
             join: Vec::new(),
+            grows_without_join: false,
             shard: None,
             cluster_client_port: None,
             sentinel_port: None,

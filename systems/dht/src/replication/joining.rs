@@ -2,9 +2,9 @@
 //!
 //! A node without a cluster joins an existing cluster in two cases: it finds that cluster at an address in `--join`, or it is dialled by a
 //! cluster that expects a member at this address. Such a dial is called a claim, and occurs when a member's disk was wiped. A node without
-//! `--join` creates a cluster, but first waits long enough for a claim to arrive. Nodes whose `--join` names all of them [form a
-//! cluster together](forming). If a node has data that cannot belong to the cluster that it finds, the node stops with an error and
-//! leaves its data unchanged.
+//! `--join` creates a cluster that [cannot grow](super::growth), but first waits long enough for a claim to arrive. Nodes whose `--join` names
+//! all of them [form a cluster together](forming). If a node has data that cannot belong to the cluster that it finds, the node stops with
+//! an error and leaves its data unchanged.
 //!
 //! In this file, a cluster is one Raft group, and a tick is `peers::TICK` (100 ms). A node with `--shard` first [finds the
 //! group](super::shards) of its shard.
@@ -13,7 +13,7 @@ mod dialling;
 mod forming;
 
 use super::exit::TO_JOIN_AGAIN;
-use super::{Exit, Links, Raft, Reporter, START_UP_TICKS, Seeds, Shards, Status};
+use super::{Exit, Links, Raft, Reporter, START_UP_TICKS, Seeds, Shards, Status, growth};
 use crate::config::exit_cause::ExitCause;
 use crate::config::replication::Replication;
 use crate::log::replicated::{Checkpoint, Membership};
@@ -60,7 +60,7 @@ pub(super) enum Discovery {
 impl Joining {
     pub(super) fn new(config: &Replication, has_data: bool) -> Self {
         Self {
-            seeds: Seeds::new(&config.join),
+            seeds: Seeds::new(config),
             seen: MemberList::default(),
             has_data,
             has_converted_data: config.has_converted_data,
@@ -112,6 +112,7 @@ impl Joining {
         let is_joining = self.is_joining(raft, shards);
         if !raft.member_list().is_empty() {
             self.may_be_forming = self.is_forming(raft, shards);
+            self.warn_of_lacking_seeds(raft, links, shards, reporter);
         } else if is_joining && self.has_data && !self.may_form(raft, shards) {
             return Err(unrelated_data());
         } else if self.ticks >= self.founds_at && (!is_joining || self.must_form(raft, links, shards)) {
@@ -126,7 +127,25 @@ impl Joining {
         Ok(false)
     }
 
+    /// Whether this node [admits no other node](super::growth).
+    pub(super) fn must_stay_alone(&self, raft: &Raft, shards: &Shards) -> bool {
+        growth::must_stay_alone(&self.seeds, raft.member_list(), shards.maps.newest())
+    }
+
+    fn warn_of_lacking_seeds(&self, raft: &Raft, links: &Links, shards: &Shards, reporter: &mut Reporter) {
+        if self.must_stay_alone(raft, shards) {
+            if links.statuses().any(|status| status.is_joining) {
+                reporter.warn_once(growth::explain_refusal(&links.endpoint));
+            }
+        } else if self.seeds.are_lacking() && self.ticks == START_UP_TICKS {
+            reporter.warn(growth::LACKS_SEEDS);
+        }
+    }
+
     fn explain_waiting(&self, raft: &Raft, links: &Links, shards: &Shards) -> String {
+        if let Some(status) = links.statuses().find(|status| status.must_stay_alone()) {
+            return growth::explain_refusal(&status.endpoint);
+        }
         if !self.seen.is_empty() {
             return "no leader has admitted it; if a majority of the members has lost its disks, run `dht cluster recover` on a \
                     member that has the data"
@@ -253,7 +272,7 @@ impl Joining {
         // A former member may have created a single-node cluster at an address in --join. Finding such a cluster must not make the nodes of
         // the old cluster stop, so `is_stray` requires a cluster with several members.
         let is_stray = status.member_list.members.len() > 1 && self.ticks >= FOUNDING_TICKS && is_isolated;
-        // A node of another shard may dial this address in search of a former member.
+        // A node of another shard may dial this address in search of a former member, or because its --join names this node.
         let may_be_other_shard = !shards.maps.are_seeds_members();
         if is_expected && (is_alone || is_stray) && !may_be_other_shard {
             let why = format!("the data directory belongs to another cluster than that of the node at {at}");
@@ -264,7 +283,7 @@ impl Joining {
             reporter.warn_once(format!(
                 "the node at {at} belongs to another cluster, and is ignored; {IF_LAST_COPY}"
             ));
-        } else {
+        } else if status.expects_member || !may_be_other_shard {
             reporter.warn_once(format!("the node at {at} belongs to another cluster, and is ignored"));
         }
         Ok(Discovery::Nothing)
@@ -325,6 +344,6 @@ impl Joining {
 
 fn unrelated_data() -> Exit {
     let why = "the data directory holds unrelated data, which joining a cluster would destroy; to create a cluster from these \
-               data, start this node without --join";
+               data, start this node with a --join that names all nodes, itself included";
     Exit::misconfigured(format!("{why}; otherwise {TO_JOIN_AGAIN}"))
 }

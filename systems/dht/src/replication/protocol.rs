@@ -119,6 +119,7 @@ impl Status {
     const HISTORY: &str = "history";
     const DIVERGED: &str = "diverged";
     const OFFER_TO_FORM: &str = "offer-to-form";
+    const STAYS_ALONE: &str = "stays-alone";
     const TLS_HOST: &str = "tls-host";
     const TLS_PORT: &str = "tls-port";
     const CLUSTER_CLIENT_PORT: &str = "cluster-client-port";
@@ -147,6 +148,7 @@ impl Status {
         history: Option<Mark>,
         has_diverged: bool,
         offer_to_form: Option<String>,
+        must_stay_alone: bool,
     ) -> impl Iterator<Item = (String, String)> + use<> {
         let list = |nodes: &Vec<u16>| nodes.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
         let parts = [
@@ -158,6 +160,7 @@ impl Status {
             (Self::HISTORY, history.map(|mark| mark.to_string())),
             (Self::DIVERGED, has_diverged.then(String::new)),
             (Self::OFFER_TO_FORM, offer_to_form),
+            (Self::STAYS_ALONE, must_stay_alone.then(String::new)),
         ];
         parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
     }
@@ -197,6 +200,11 @@ impl Status {
     /// Returns the addresses of the nodes with which the sender would [form](super::joining) a new cluster.
     pub(super) fn offer_to_form(&self) -> Option<&str> {
         self.option(Self::OFFER_TO_FORM)
+    }
+
+    /// Whether the sender [admits no other node](super::growth).
+    pub(super) fn must_stay_alone(&self) -> bool {
+        self.option(Self::STAYS_ALONE).is_some()
     }
 
     fn option(&self, wanted: &str) -> Option<&str> {

@@ -14,10 +14,11 @@ use machine::NodeId;
 /// The maximum number of members. The leader sends every write to each of them.
 const MEMBERS_MAX: usize = 9;
 
-/// Returns an updated member list. The update refreshes the addresses, adds a node that wants to join, and removes the members that
-/// have left the group.
+/// Returns an updated member list. The update refreshes the addresses, adds a node that wants to join if `may_grow` is set, and removes the
+/// members that have left the group.
 pub(super) fn next_member_list(
     group: &Members,
+    may_grow: bool,
     raft: &Raft,
     links: &Links,
     reporter: &mut Reporter,
@@ -34,7 +35,8 @@ pub(super) fn next_member_list(
             member.endpoint = endpoint.clone();
         }
     }
-    let newcomers = links.statuses().filter(|status| status.is_joining && !status.endpoint.host.is_empty());
+    let newcomers =
+        links.statuses().filter(|status| may_grow && status.is_joining && !status.endpoint.host.is_empty());
     for status in newcomers {
         let Status { disk, last_node_seen, .. } = *status;
         let endpoint = status.endpoint.clone();

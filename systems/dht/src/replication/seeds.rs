@@ -1,5 +1,6 @@
 //! The seeds, which are the link addresses given with `--join`.
 
+use crate::config::replication::Replication;
 use machine::Address;
 use std::collections::BTreeSet;
 
@@ -8,11 +9,13 @@ pub(super) struct Seeds {
     pub(super) all: BTreeSet<Address>,
     /// The seeds at which this node has reached itself on the last attempt.
     pub(super) own: BTreeSet<Address>,
+    are_optional: bool,
 }
 
 impl Seeds {
-    pub(super) fn new(addresses: &[Address]) -> Self {
-        Self { all: addresses.iter().cloned().collect(), own: BTreeSet::new() }
+    pub(super) fn new(config: &Replication) -> Self {
+        let all = config.join.iter().cloned().collect();
+        Self { all, own: BTreeSet::new(), are_optional: config.grows_without_join }
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = &Address> {
@@ -21,6 +24,11 @@ impl Seeds {
 
     pub(super) fn has_others(&self) -> bool {
         self.own.len() < self.all.len()
+    }
+
+    /// Whether the seeds lack another node, without which the cluster [may not grow](super::growth).
+    pub(super) fn are_lacking(&self) -> bool {
+        !self.has_others() && !self.are_optional
     }
 
     /// Whether `address` is the seed of another node.

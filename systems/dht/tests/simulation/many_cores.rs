@@ -44,6 +44,7 @@ impl Node {
         for node in 0..3 {
             let key = Key::new(b"the key of the cluster").unwrap();
             let mut replication = Replication::new(key, [node + 1; 32], ([0, 0, 0, 0], LINK_PORT).into());
+            replication.grows_without_join = true;
             replication
                 .join
                 .extend((node > 0).then(|| Address::Ip((sim.ip_address(NODE), LINK_PORT).into())));

@@ -210,8 +210,9 @@ impl Replica {
             return;
         }
         let members = self.raft.group.members();
-        let Self { raft, links, reporter, .. } = self;
-        let member_list = reconfiguration::next_member_list(&members, raft, links, reporter);
+        let Self { raft, links, joining, shards, reporter, .. } = self;
+        let may_grow = !joining.must_stay_alone(raft, shards);
+        let member_list = reconfiguration::next_member_list(&members, may_grow, raft, links, reporter);
         if member_list != *self.raft.member_list() {
             self.raft.propose_member_list(member_list, cx);
         } else if member_list.member(self.raft.me()).is_some_and(|me| me.is_leaving)

@@ -37,6 +37,7 @@ impl Replica {
             self.raft.entries.history.end(),
             self.links.has_diverged_on(conn),
             self.joining.offer_to_form(&self.raft, &self.shards),
+            self.joining.must_stay_alone(&self.raft, &self.shards),
         );
         let status = Status {
             process: self.links.process,

@@ -7,8 +7,9 @@
 
 use super::protocol::Application;
 use super::{Leaders, Maps, Mesh};
+use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
-use crate::replication::Raft;
+use crate::replication::{Raft, growth};
 use crate::shard_map::operation::MoveProgress;
 use crate::shard_map::{Shard, ShardMap, Usage};
 use core::cmp::Reverse;
@@ -83,9 +84,11 @@ impl Coordination {
     }
 
     /// Proposes the changes that are due. Returns the links of the nodes that may not create their shards now, each with the reason.
+    /// `lone_node` is this node's address if it [admits no other node](growth).
     pub(super) fn revise(
         &mut self,
         old: &ShardMap,
+        lone_node: Option<&Endpoint>,
         leaders: &Leaders<'_>,
         raft: &mut Raft,
         cx: &impl DhtContext,
@@ -103,7 +106,10 @@ impl Coordination {
         if is_due {
             leaders.record_members(&mut map);
             for (conn, since, application) in leaders.mesh.applications(&map) {
-                let result = register(application, since, leaders, raft, &mut map);
+                let result = match lone_node {
+                    Some(endpoint) => Err(growth::explain_refusal(endpoint)),
+                    None => register(application, since, leaders, raft, &mut map),
+                };
                 refusals.extend(result.err().map(|why| (conn, why)));
             }
         }

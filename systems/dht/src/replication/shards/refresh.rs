@@ -8,9 +8,10 @@ use super::mesh::{Addresses, Contacts, ShardLink};
 use super::protocol::{Hello, LeaderMessage, NodeMessage};
 use super::{Coordination, Leaders, ShardEvent, Shards, maps, states};
 use crate::config::replication::Replication;
+use crate::membership::member_list::Endpoint;
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::replication::{Exit, Links, Raft, Reporter, Seeds};
+use crate::replication::{Exit, Links, Raft, Reporter, Seeds, growth};
 use dht_data::sharding::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,11 +103,18 @@ impl Shards {
         self.mesh.dial(wanted.unwrap_or_default(), &mut self.events, cx);
         self.request_newer_map(raft, seeds, cx);
         if self.role.is_leader() {
-            self.lead(has_new_role, raft, links, cx);
+            self.lead(has_new_role, seeds, raft, links, cx);
         }
     }
 
-    fn lead(&mut self, is_new_leader: bool, raft: &mut Raft, links: &mut Links, cx: &mut impl DhtContext) {
+    fn lead(
+        &mut self,
+        is_new_leader: bool,
+        seeds: &Seeds,
+        raft: &mut Raft,
+        links: &mut Links,
+        cx: &mut impl DhtContext,
+    ) {
         if core::mem::take(&mut self.maps.has_stored_map) || is_new_leader {
             self.events.push(ShardEvent::MapStored);
         }
@@ -115,10 +123,15 @@ impl Shards {
         if let Some((coordinator, progress)) = self.coordination.progress_to_send(&self.maps, &self.mesh) {
             self.send_to_leader(coordinator, LeaderMessage::Progress(progress), cx);
         }
-        if self.maps.is_coordinator() { self.coordinate(raft, cx) } else { self.requests.refuse_all(cx) }
+        if !self.maps.is_coordinator() {
+            return self.requests.refuse_all(cx);
+        }
+        let must_stay_alone = growth::must_stay_alone(seeds, raft.member_list(), self.maps.newest());
+        self.coordinate(must_stay_alone.then_some(&links.endpoint), raft, cx);
     }
 
-    fn coordinate(&mut self, raft: &mut Raft, cx: &mut impl DhtContext) {
+    /// `lone_node` is this node's address if it [admits no other node](growth).
+    fn coordinate(&mut self, lone_node: Option<&Endpoint>, raft: &mut Raft, cx: &mut impl DhtContext) {
         loop {
             let Self { maps, mesh, states, role, awareness, .. } = self;
             let leaders = Leaders { maps, mesh, states, role, awareness };
@@ -132,7 +145,7 @@ impl Shards {
         if let Some(map) = self.maps.changeable(raft).filter(|_| !self.requests.is_planning()) {
             let Self { maps, mesh, states, role, awareness, .. } = self;
             let leaders = Leaders { maps, mesh, states, role, awareness };
-            for (conn, why) in self.coordination.revise(&map, &leaders, raft, cx) {
+            for (conn, why) in self.coordination.revise(&map, lone_node, &leaders, raft, cx) {
                 self.mesh.send_refusal(conn, why, cx);
             }
         }

@@ -251,6 +251,7 @@ impl<'a> Cluster<'a> {
         replication.check_interval = self.check_interval;
         replication.job_queues = self.job_queues.clone();
         replication.inform = log;
+        replication.grows_without_join = true;
         replication.shard = self.host(host).shard.clone();
         replication.cluster_client_port =
             self.has_cluster_clients.then(|| ([0, 0, 0, 0], CLUSTER_CLIENT_PORT).into());

@@ -90,6 +90,7 @@ impl Operator<'_> {
         let mut replication = Replication::new(key, secret, ([0, 0, 0, 0], LINK_PORT).into());
         replication.shard = Some(shard_of(host).into());
         replication.link_tls = LinkTls::Auto;
+        replication.grows_without_join = true;
         replication.tail_bytes = [0, 1 << 20][usize::from(secret[0] % 2)];
         replication.inform = Some(|sentence| eprintln!("{sentence}"));
         replication
