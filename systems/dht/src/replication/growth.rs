@@ -21,7 +21,7 @@ pub(super) fn must_stay_alone(seeds: &Seeds, member_list: &MemberList, map: Opti
 /// Returns the reason why the node at `endpoint` admits no other node, with the remedy.
 pub(super) fn explain_refusal(endpoint: &Endpoint) -> String {
     format!(
-        "the node at {endpoint} admits no other node, because it would create a second cluster after the loss of its disk: restart it with a \
-         --join that names all nodes"
+        "the node at {endpoint} admits no other node, because it would create a second cluster after the loss of its disk: restart it \
+         with a --join that names all nodes"
     )
 }

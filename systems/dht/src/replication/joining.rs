@@ -2,9 +2,9 @@
 //!
 //! A node without a cluster joins an existing cluster in two cases: it finds that cluster at an address in `--join`, or it is dialled by a
 //! cluster that expects a member at this address. Such a dial is called a claim, and occurs when a member's disk was wiped. A node without
-//! `--join` creates a cluster that [cannot grow](super::growth), but first waits long enough for a claim to arrive. Nodes whose `--join` names
-//! all of them [form a cluster together](forming). If a node has data that cannot belong to the cluster that it finds, the node stops with
-//! an error and leaves its data unchanged.
+//! `--join` creates a cluster that [cannot grow](super::growth), but first waits long enough for a claim to arrive. Nodes whose `--join`
+//! names all of them [form a cluster together](forming). If a node has data that cannot belong to the cluster that it finds, the node
+//! stops with an error and leaves its data unchanged.
 //!
 //! In this file, a cluster is one Raft group, and a tick is `peers::TICK` (100 ms). A node with `--shard` first [finds the
 //! group](super::shards) of its shard.

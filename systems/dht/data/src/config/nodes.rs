@@ -95,7 +95,8 @@ impl Md5Share {
         match md5_mod(key, self.count.get().into()) {
             owner if owner == self.node.0 => Ok(()),
             owner => Err(format!(
-                "ERR the key belongs to node {owner}: send it there, as `dht client --nodes` does, or use --placement ring for Redis clients"
+                "ERR the key belongs to node {owner}: send it there, as `dht client --nodes` does, or use --placement ring for \
+                 Redis clients"
             )
             .into()),
         }
