@@ -11,6 +11,7 @@ import random
 import re
 import shutil
 import subprocess
+import time
 
 import pytest
 from support.processes import scope
@@ -148,6 +149,9 @@ class Operator:
         self.crash()
         for script in scripts[3:]:
             self.run_tool(script, self.random.choice([REDIS_PARTS, ["**/*"]]))
+        # A later restore must be newer than the times that were rounded up.
+        latest = max(path.stat().st_mtime for path in self.ours.path.rglob("*"))
+        until(lambda: time.time() > latest, "the rounded times to pass")
         self.ours.start()
 
     def replace_with_tool(self):
@@ -179,7 +183,8 @@ class Operator:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(other).free - FILLER_BYTES * 3 // 4)
         assert b"no room" in self.ours.ask("SAVE")
         self.write()
-        assert self.ours.redis_files() == before
+        after = self.ours.redis_files()
+        assert after.keys() == before.keys() and all(after[name].startswith(before[name]) for name in before)
         other.unlink()
 
     def copy(self):

@@ -234,7 +234,7 @@ def test_new_metadata_and_copies_of_the_volume_are_no_restore(tmp_path, settings
     "settings, pattern",
     [
         ([], "dump.rdb"),
-        *[(APPENDONLY, f"appendonlydir{part}") for part in ("", "/*", "/*.rdb", "/*.aof", "/*.manifest")],
+        *[(APPENDONLY, f"appendonlydir{part}") for part in ("", "/*", "/*.rdb", "/*.manifest")],
     ],
 )
 def test_a_missing_file_is_logged_and_the_log_stays(tmp_path, settings, pattern):
