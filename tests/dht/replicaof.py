@@ -1,4 +1,4 @@
-"""Helpers for the tests in which dht follows a Redis server."""
+"""Helpers for the tests in which dht follows a Redis server, or Redis follows dht."""
 
 from support.resp import Error, Wire
 from support.waiting import until
@@ -15,7 +15,7 @@ def info(address: Address, section: str = "replication") -> dict[str, str]:
 
 
 def catch_up(replica: Address, primary: Address) -> None:
-    """Waits until dht has applied everything that the primary has executed so far."""
+    """Waits until the replica has applied everything that the primary has executed so far."""
     offset = int(info(primary)["master_repl_offset"])
 
     def has_caught_up() -> bool:
@@ -24,7 +24,18 @@ def catch_up(replica: Address, primary: Address) -> None:
         is_up = state.get("master_link_status") == "up" and state.get("master_port") == str(primary[1])
         return is_up and int(state["slave_repl_offset"]) >= offset
 
-    until(has_caught_up, "dht to catch up")
+    until(has_caught_up, "the replica to catch up")
+
+
+def await_same_offset(replica: Address, primary: Address) -> None:
+    """Waits as the manual's cut-over does, until the replica has all writes of a primary that is idle or paused."""
+
+    def is_same() -> bool:
+        theirs, ours = info(primary), info(replica)
+        fields = ["master_replid", "master_repl_offset"]
+        return ours["master_link_status"] == "up" and all(ours[name] == theirs.get(name) for name in fields)
+
+    until(is_same, "equal offsets")
 
 
 def follow(replica: Address, primary: Address) -> None:

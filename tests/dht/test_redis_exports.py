@@ -313,10 +313,3 @@ def test_a_reader_that_falls_too_far_behind_the_writes_is_closed():
         with reader:
             received = reader.until_closed()
         assert not received.endswith((mark, b"(and did not close)"))
-
-
-def test_a_replica_is_refused():
-    with Server() as source, Wire(source.resp) as wire:
-        ask_all(wire, [["REPLCONF", "listening-port", 1], ["REPLCONF", "capa", "eof", "capa", "psync2"]])
-        for request in [["PSYNC", "?", -1], ["SYNC"]]:
-            assert wire.ask(*request).startswith(b"-ERR a Redis replica cannot follow this server")

@@ -1,7 +1,6 @@
 """Tests dht as a replica of the installed redis-server: roles, resyncs, errors, crashes, and a three-node cluster."""
 
 import contextlib
-import re
 import socket
 import time
 import urllib.request
@@ -12,7 +11,6 @@ import pytest
 import requests
 from support.certificates import Authority
 from support.ports import claim
-from support.processes import Process
 from support.programs import DHT
 from support.redis_server import Redis
 from support.resp import Wire, decoded
@@ -23,7 +21,7 @@ from dht.cluster.replicas import FIRST_THREE, Cluster, ask
 from dht.cluster.shards import stream
 from dht.contents import ask_all
 from dht.replicaof import Address, await_error, catch_up, check_equal, follow, info
-from dht.server import AS_CLUSTER, Server
+from dht.server import Server
 
 LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
 SENTINEL = "sentinel-0123abcd-cmd"
@@ -162,7 +160,7 @@ def test_wrong_primary_or_password_destroys_nothing() -> None:
         ask(dht.resp, "SET", "own", 1)
         ask(redis.resp, "ACL", "SETUSER", "copy", "on", ">secret", "+psync", "+replconf")
         assert ask(dht.resp, "REPLICAOF", "127.0.0.1", 70000) == b"ERR Invalid master port"
-        cases = [(("127.0.0.1", claim()), "", "refuses"), (dht.resp, "", "another dht"), (redis.resp, "x", "WRONGPASS")]
+        cases = [(("127.0.0.1", claim()), "", "refuses"), (dht.resp, "", "itself"), (redis.resp, "x", "WRONGPASS")]
         for address, password, error in cases:
             assert ask(dht.resp, "CONFIG", "SET", "masteruser", "copy", "masterauth", password) == b"OK"
             assert ask(dht.resp, "CONFIG", "SET", "replicaof", "{} {}".format(*address)) == b"OK"
@@ -174,67 +172,6 @@ def test_wrong_primary_or_password_destroys_nothing() -> None:
 
 def status_of(server: Server, path: str) -> int:
     return requests.get(f"http://{server.keys['metrics']}{path}", timeout=WAIT_SECONDS_MAX).status_code
-
-
-@pytest.mark.parametrize(("password", "masterauth"), [("", ""), ("a", "a"), ("a", "b"), ("a", ""), ("", "a")])
-def test_setting_that_names_a_dht_ends_the_server(password: str, masterauth: str) -> None:
-    with Server(*(["--requirepass", password] if password else [])) as other:
-        replica = Process([DHT, "serve", "--port", 0, "--replicaof", *other.resp, "--masterauth", masterauth])
-        assert replica.wait(WAIT_SECONDS_MAX) == 2 and "--join" in replica.logged()
-
-
-@pytest.mark.parametrize("spread", ["auto", "always"])
-def test_dht_that_starts_later_is_refused_and_the_data_stay_usable(tmp_path: Path, spread: str) -> None:
-    options = ["--data", tmp_path, "--log-segment", "64kb", "--spread", spread]
-    with Server(*options) as dht:
-        ask(dht.resp, "SET", "own", 1)
-    port = claim()
-    replica = Server(*options, "--replicaof", "127.0.0.1", port).start()
-    await_error(replica.resp, "refuses")
-    assert status_of(replica, "/readyz") == 503
-    with Server("--frame-port=0", "--metrics-port=0", "--durability=memory", port=port):
-        assert replica.process.wait(WAIT_SECONDS_MAX) == 2 and "--join" in replica.log()
-    with Server(*options) as dht:
-        assert ask(dht.resp, "INCR", "own") == 2
-
-
-def await_refusal(address: Address, *request: object) -> None:
-    until(lambda: re.search("MASTERDOWN .*--join", str(ask(address, *request))), f"the refusal of {request}")
-
-
-@pytest.mark.parametrize("spread", ["auto", "always"])
-def test_command_that_names_a_dht_fails_reads_and_health_checks(node: Durable, spread: str) -> None:
-    with Server() as other, primary() as redis:
-        assert ask(node.restart(*AS_CLUSTER, "--spread", spread), "REPLICAOF", *other.resp) == b"OK"
-        for _ in range(2):
-            for core in node.cores:
-                await_refusal(core, "PING")
-            for request in ["GET a", "GET b", "DBSIZE", "SET a 1", "EVAL return(1) 0"]:
-                await_refusal(node.resp, *request.split())
-            assert status_of(node, "/healthz") == status_of(node, "/readyz") == 503
-            node.restart(*AS_CLUSTER, "--spread", spread)
-        await_refusal(node.resp, "PING")
-        follow(node.resp, redis.resp)
-        assert ask(node.resp, "PING") == b"PONG" and status_of(node, "/readyz") == 200
-
-
-def test_copy_can_be_promoted_after_a_dht_has_taken_the_address_of_its_primary() -> None:
-    with primary() as redis, Server("--replicaof", *redis.resp) as replica:
-        ask(redis.resp, "SET", "key", "copied")
-        until(lambda: ask(replica.resp, "GET", "key") == b"copied", "the copy")
-        redis.process.kill_tree()
-        with Server("--frame-port=0", "--metrics-port=0", "--durability=memory", port=redis.resp[1]):
-            await_refusal(replica.resp, "PING")
-            assert promote(replica.resp) == b"OK" and ask(replica.resp, "GET", "key") == b"copied"
-
-
-def test_cluster_that_names_a_dht_refuses_reads_until_its_promotion() -> None:
-    with Server() as other, Cluster(DHT, *STABLE_ELECTIONS) as cluster:
-        cluster.add(1, None, "--replicaof", *other.resp)
-        await_refusal(cluster.addresses[1], "GET", "k")
-        cluster.add(2, 1)
-        await_refusal(cluster.addresses[2], "GET", "k")
-        assert promote(cluster.addresses[2]) == ask(cluster.addresses[2], "SET", "k", "v") == b"OK"
 
 
 def test_change_that_cannot_be_applied_stops_replication() -> None:

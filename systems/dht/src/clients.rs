@@ -1,10 +1,10 @@
 //! The clients of this core: their connections, the order of their replies, authentication and limits. The state of one connection is
 //! called a *session*.
 
+mod acknowledgements;
 pub(crate) mod client_info;
 mod client_limits;
 pub(crate) mod exec;
-mod follower_waits;
 mod forwarding;
 mod input;
 mod logins;
@@ -33,11 +33,10 @@ use crate::execution::transaction::WatchedKeys;
 use crate::message::{ClientLoad, DhtContext, LogState};
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
-use client_info::{ClientInfo, Purpose};
+use client_info::ClientInfo;
 use client_limits::{ClientCounts, IDLE_INTERVAL, TOO_MANY_CLIENTS, reject};
 use core::time::Duration;
 use dht_data::acl::table::UserTable;
-use dht_data::acl::user::PasswordHash;
 use dht_data::commands::server_command::{ClientFilter, Pause};
 use dht_data::config::Limits;
 use dht_data::keyspace::store::StoreId;
@@ -158,20 +157,15 @@ impl Clients {
             return false;
         }
         let cores = u64::from(self.shard.cores);
-        let info = ClientInfo {
-            id: self.accepted * cores + u64::from(self.shard.core.0) + 1,
+        let id = self.accepted * cores + u64::from(self.shard.core.0) + 1;
+        let info = ClientInfo::new(
+            id,
             address,
             listener,
-            user: self.users.default_user().clone(),
-            password: PasswordHash::default(),
-            name: Box::default(),
-            library: Box::default(),
-            library_version: Box::default(),
-            connected_at: cx.now(),
-            is_tls: cx.is_tls(conn),
-            purpose: Purpose::Unknown,
-            is_pinned: false,
-        };
+            self.users.default_user().clone(),
+            cx.is_tls(conn),
+            cx.now(),
+        );
         self.accepted += 1;
         cx.keep_input_after_reset(conn);
         let mut session = Session::new(conn, info, port, &self.limits);
@@ -491,6 +485,7 @@ impl Clients {
             is_idle
                 && !session.peer.is_node()
                 && !session.is_subscribed()
+                && !session.info.is_replica
                 && now.since(session.last_request_at) > idle_max
         });
         idle.iter().for_each(|conn| self.disconnect(*conn, cx));

@@ -42,6 +42,8 @@
 //! | planning and performing the moves of slots between shards | `shard_map`, `execution::migration` |
 //! | choosing the shard for a request, and forwarding the request | `service::routing::placement`, `clients::relay` |
 //! | pub/sub, users, functions and scripts across shards | `broadcast` |
+//! | the committed writes, for replicas and the append-only files | `execution::feed` |
+//! | serving replicas with `PSYNC` | `service::replicas` |
 //! | following a Redis server with `REPLICAOF` | `replicaof`, `execution::following` |
 
 #![forbid(unsafe_code)]

@@ -7,7 +7,7 @@ use crate::stats::key_survey::KeyReport;
 use crate::stats::latency::LatencySeries;
 use crate::stats::slowlog::SlowEvent;
 use dht_data::acl::log::AclLogEntry;
-use dht_data::commands::server_command::Query;
+use dht_data::commands::server_command::{Acknowledged, Query};
 use dht_data::keyspace::eviction::Ranks;
 use dht_data::protocol::errors::StorageError;
 use dht_data::sharding::request::ShardRequest;
@@ -42,6 +42,7 @@ pub enum Message {
     ToSequencer(ToSequencer),
     FromSequencer(FromSequencer),
     ToReplica(ToReplica),
+    ReplicaProgress(ReplicaProgress),
     /// A request to the coordinator that manages the shard map. Core 0 answers the request with `QueryDone`.
     ChangeShards {
         id: u64,
@@ -185,6 +186,15 @@ impl ArchivedProgress {
     pub(crate) fn sum(&self) -> u64 {
         self.followers.iter().map(u64::from).sum()
     }
+}
+
+/// The offsets of the replicas that follow this node with PSYNC.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaProgress {
+    /// The writes before the receiver's waits up to this number are all before `offset`.
+    pub last_wait: u64,
+    pub offset: u64,
+    pub replicas: Vec<Acknowledged>,
 }
 
 /// A message to the [replica](crate::replication) on core 0.

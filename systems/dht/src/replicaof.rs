@@ -1,4 +1,4 @@
-//! Implements REPLICAOF, which makes this node a replica of a Redis or Valkey server. That server is called the primary.
+//! Implements REPLICAOF, which makes this node a replica of a Redis, a Valkey or another dht. That server is called the primary.
 //!
 //! The connection to the primary, the [`link`], belongs to core 0 of a standalone node or of a shard's leader. That core splits the
 //! received data into batches. Each [`batch`] is applied by one transaction on the stores of all cores. That transaction also logs the new
@@ -12,7 +12,6 @@ pub(crate) mod batch;
 mod decoder;
 mod link;
 
-use crate::config::exit_cause::{ExitCause, ExitReport};
 use crate::message::DhtContext;
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
@@ -43,23 +42,6 @@ const SEVERAL_SHARDS: Error = Error::new(
 pub(crate) const FROM_SENTINEL: Error = Error::new(
     "ERR this server follows no primary, so it refuses REPLICAOF from a Sentinel: stop the Sentinels that watched the old Redis",
 );
-
-/// The reason for which a node refuses a primary that is a dht.
-pub(crate) const PRIMARY_IS_DHT: &str = "replicaof names this or another dht, but can only follow Redis or Valkey: to replicate a dht, \
-    give all nodes the same --key-file, and use --join instead of replicaof";
-
-/// The reason for which handshakes with the primary have failed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Refusal {
-    #[default]
-    None,
-    /// The primary has replied with an error, so further connections check whether it is a dht.
-    Denied,
-    /// The primary is a dht. This node refuses reads, and keeps trying in case Redis returns to that address.
-    Dht,
-    /// The configuration of this unreplicated server names a dht, so the server exits.
-    Fatal,
-}
 
 /// A client and its core.
 pub(crate) type Client = (CoreId, ReplyTo);
@@ -95,9 +77,6 @@ pub(crate) struct Receiver {
     /// A change from the primary could not be applied. Automatic retries would make the primary send one snapshot after another, so
     /// replication stays stopped until the operator restarts it.
     is_stopped: bool,
-    refusal: Refusal,
-    /// The number of the log batch that has the changes of the last applied batch.
-    last_log_batch: u64,
     error: Option<String>,
     logged_warnings: BTreeSet<&'static str>,
     behind_since: Option<Instant>,
@@ -115,10 +94,6 @@ impl Receiver {
 
     fn answer(&mut self, order: &Order, status: Result<&'static str>) {
         self.answers.push_back(Answer { client: order.client, status, after: 0 });
-    }
-
-    pub(crate) fn is_primary_dht(&self) -> bool {
-        matches!(self.refusal, Refusal::Dht | Refusal::Fatal)
     }
 
     pub(crate) fn owns(&self, conn: ConnId) -> bool {
@@ -141,9 +116,6 @@ impl Receiver {
             self.behind_since.get_or_insert(cx.now());
         }
         self.disconnect(cx);
-        if self.refusal != Refusal::Fatal {
-            self.refusal = Refusal::None;
-        }
         let unstarted = self.current_order.take_if(|_| !self.is_applying);
         for order in unstarted.into_iter().chain(core::mem::take(&mut self.orders)) {
             self.answer(&order, Err(reason.clone()));
@@ -157,13 +129,7 @@ impl Receiver {
 
     /// Does all work that is possible at the moment: it carries out orders, decodes input, and reconnects. Returns whether a batch is ready
     /// to be applied.
-    pub(crate) fn advance(&mut self, node: &Node<'_>, exit: &ExitReport, cx: &mut impl DhtContext) -> bool {
-        if self.refusal == Refusal::Fatal {
-            if self.is_idle() && node.journal.is_durable(self.last_log_batch) {
-                exit.fail(ExitCause::Misconfigured, PRIMARY_IS_DHT, cx);
-            }
-            return self.next.is_some();
-        }
+    pub(crate) fn advance(&mut self, node: &Node<'_>, cx: &mut impl DhtContext) -> bool {
         self.link.iter_mut().for_each(|link| link.maintain(node, cx));
         self.carry_out_orders(node, cx);
         if self.is_idle() {
@@ -175,7 +141,7 @@ impl Receiver {
         if let Some(primary) = primary.filter(|_| self.is_idle() && self.link.is_none() && !self.is_stopped) {
             if cx.now() >= self.retry_at {
                 self.retry_at = cx.now() + RETRY_INTERVAL;
-                self.link = Some(Link::dial(primary, self.refusal != Refusal::None, node, cx));
+                self.link = Some(Link::dial(primary, node, cx));
             } else {
                 cx.set_timer_at(Timer::PrimaryLink.id(), self.retry_at);
             }
@@ -219,7 +185,6 @@ impl Receiver {
             self.current_order = Some(order);
             self.retry_at = cx.now();
             self.is_stopped = false;
-            self.refusal = Refusal::None;
             self.error = None;
             self.logged_warnings.clear();
         }
@@ -265,19 +230,10 @@ impl Receiver {
                 self.behind_since.take_if(|_| link.has_caught_up());
                 if link.state() != LinkState::Handshake {
                     self.error = None;
-                    self.refusal = Refusal::None;
                 }
             }
             Err(Fault::Link(_)) if link.is_draining() => self.disconnect(cx),
             Err(Fault::Link(why)) => self.retry(why, node, cx),
-            Err(Fault::Denied(why)) => {
-                if self.refusal == Refusal::None {
-                    self.refusal = Refusal::Denied;
-                    self.retry_at = cx.now();
-                }
-                self.retry(why, node, cx);
-            }
-            Err(Fault::Dht) => self.refuse_dht(node, cx),
             Err(Fault::Data(why)) => {
                 self.stop(why, node, cx);
                 let mut upstream = node.upstream.clone();
@@ -293,25 +249,6 @@ impl Receiver {
             self.error = Some(why);
         }
         self.disconnect(cx);
-    }
-
-    /// Exits only if a change of the configuration is the remedy. A stored primary would also end every later start.
-    fn refuse_dht(&mut self, node: &Node<'_>, cx: &mut impl DhtContext) {
-        let upstream = node.upstream;
-        // A copy may be the last one, so the operator must be able to promote it.
-        let has_copy = upstream.contents != Contents::Own;
-        if has_copy
-            || node.is_replicated
-            || upstream.is_set_by_command
-            || upstream.primary != node.settings.primary
-        {
-            self.refusal = Refusal::Dht;
-            return self.retry(PRIMARY_IS_DHT.to_owned(), node, cx);
-        }
-        self.refusal = Refusal::Fatal;
-        self.disconnect(cx);
-        // A server that has copied nothing must not remain a replica once the setting is removed.
-        self.next = Some(Work::Store(Upstream::default()));
     }
 
     fn stop(&mut self, why: String, node: &Node<'_>, cx: &mut impl DhtContext) {
@@ -330,7 +267,6 @@ impl Receiver {
     /// Takes back an applied batch. Its changes are durable once the log batch with the number `after` is durable.
     pub(crate) fn on_applied(&mut self, batch: Batch, after: u64, node: &Node<'_>, cx: &mut impl DhtContext) {
         self.is_applying = false;
-        self.last_log_batch = after;
         for warning in batch.warnings {
             if self.logged_warnings.insert(warning) {
                 node.warn(warning);

@@ -30,7 +30,9 @@ mod permissions;
 mod prefetch;
 mod pubsub;
 mod queries;
+mod rdb_transfer;
 mod reading;
+mod replicas;
 mod routing;
 mod runs;
 mod scripts;
@@ -78,6 +80,7 @@ use node::Node;
 use permissions::{PermissionState, Permissions};
 use prefetch::prefetch_single_requests;
 use queries::{Answer, Queries};
+use replicas::Replicas;
 use routing::encrypted_pipes::OpeningPipes;
 use routing::placement::Placement;
 use routing::{Gateway, GatewayState};
@@ -117,6 +120,8 @@ pub struct Dht {
     dumps: Option<Box<Dumps>>,
     dump_scheduler: Option<Box<dumps::Scheduler>>,
     exports: Exports,
+    /// Only core 0 has replicas.
+    replicas: Box<Replicas>,
     metrics_server: MetricsServer,
     shutdown: Shutdown,
     spreading: Spreading,
@@ -371,6 +376,7 @@ impl Dht {
                 .close_matching(|session| !session.awaits_exit || session.has_requests_at_shutdown(), cx),
             Timer::ExportCheck => self.exports.on_timer(clients, cx),
             Timer::Append | Timer::PrimaryLink | Timer::PrimaryBatch => {}
+            Timer::Replicas => self.replicas.on_timer(clients, engine, cx),
             Timer::Pause => self.set_pause(None, cx),
             Timer::KeyTransfers => self.end_due_key_transfers(cx),
             Timer::Polls => self.polls.on_timer(engine, cx),
@@ -409,6 +415,12 @@ impl Dht {
                     replica.on_message(unarchive(body));
                 }
             }
+            ArchivedMessage::ReplicaProgress(progress) => acknowledgements::on_replica_progress(
+                &unarchive(progress),
+                &mut self.clients,
+                &mut self.engine,
+                cx,
+            ),
             ArchivedMessage::ChangeShards { id, request } => {
                 if let Some(replica) = self.engine.role.replica_mut() {
                     replica.shards.on_request(from, id.to_native(), unarchive(request), cx);

@@ -12,6 +12,7 @@ pub(crate) mod metrics;
 pub(crate) mod metrics_server;
 pub(crate) mod recent_traffic;
 pub(crate) mod replicaof;
+pub(crate) mod replicas;
 pub(crate) mod replication;
 pub(crate) mod runtime_stats;
 pub(crate) mod shards;

@@ -30,6 +30,8 @@ pub(crate) enum Timer {
     ExportCheck,
     /// Wakes core 0, so that the feed advances at the end of the turn.
     Feed,
+    /// Checks the timeouts of the replicas, and pings them.
+    Replicas,
     /// Ends the blocking commands whose timeouts have passed.
     Waits,
     /// Wakes the core, so that it dials or checks the link to a Redis primary at the end of the turn.
@@ -80,7 +82,7 @@ pub(crate) enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 35] = [
+    const ALL: [Self; 36] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -94,6 +96,7 @@ impl Timer {
         Self::ExportStep,
         Self::ExportCheck,
         Self::Feed,
+        Self::Replicas,
         Self::Waits,
         Self::PrimaryLink,
         Self::PrimaryBatch,

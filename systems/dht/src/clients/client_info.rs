@@ -2,7 +2,7 @@
 
 use dht_data::acl::user::{PasswordHash, User};
 use dht_data::commands::row::Command;
-use dht_data::commands::server_command::ClientFilter;
+use dht_data::commands::server_command::{ClientFilter, SyncOptions};
 use machine::{Address, Instant};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,6 +27,10 @@ pub(crate) struct ClientInfo {
     pub(crate) purpose: Purpose,
     /// The session must stay on its core, because a CLIENT TRACKING REDIRECT or a pending job may refer to its connection.
     pub(crate) is_pinned: bool,
+    pub(crate) sync_options: SyncOptions,
+    /// The session belongs on core 0, which serves the replicas.
+    pub(crate) has_sent_psync: bool,
+    pub(crate) is_replica: bool,
 }
 
 /// Whether a client uses a replicated node as a Sentinel or as a data server. The node acts as both.
@@ -59,6 +63,33 @@ impl Login {
 }
 
 impl ClientInfo {
+    pub(super) fn new(
+        id: u64,
+        address: Address,
+        listener: Option<SocketAddr>,
+        user: Arc<User>,
+        is_tls: bool,
+        now: Instant,
+    ) -> Self {
+        Self {
+            id,
+            address,
+            listener,
+            user,
+            password: PasswordHash::default(),
+            name: Box::default(),
+            library: Box::default(),
+            library_version: Box::default(),
+            connected_at: now,
+            is_tls,
+            purpose: Purpose::Unknown,
+            is_pinned: false,
+            sync_options: SyncOptions::default(),
+            has_sent_psync: false,
+            is_replica: false,
+        }
+    }
+
     /// Infers the purpose of the connection from a command about the connection or the server.
     pub(crate) fn note_command(&mut self, command: &Command) {
         if self.purpose == Purpose::Unknown {
@@ -88,8 +119,7 @@ impl ClientInfo {
 
     /// Whether the filter selects this client. The caller must handle SKIPME, which excludes the client that sent the command.
     pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
-        !filter.is_none
-            && filter.except != Some(self.id)
+        filter.except != Some(self.id)
             && filter.ids.as_ref().is_none_or(|ids| ids.contains(&self.id))
             && filter.address.as_ref().is_none_or(|wanted| *wanted == self.address.to_string())
             && filter.listener.as_ref().is_none_or(|wanted| *wanted == self.listener_text())

@@ -19,7 +19,7 @@ use crate::clients::waiting_replies::WaitingReplies;
 use crate::stats::fields::labeled;
 use dht_data::commands::needs::{Preferences, is_sentinel_topic};
 use dht_data::commands::row::Command;
-use dht_data::commands::server_command::{Acknowledgements, ClientFilter, ReplyMode, SyncOptions};
+use dht_data::commands::server_command::{Acknowledgements, ClientFilter, ClientKind, ReplyMode};
 use dht_data::config::Limits;
 use dht_data::keyspace::directory::TopicKind;
 use dht_data::keyspace::waiters::{WaitToken, Waiter};
@@ -45,7 +45,8 @@ pub(crate) struct Session {
     pub(crate) held: Held,
     /// Nothing more is read, and the connection is closed after its last reply.
     pub(crate) is_closing: bool,
-    /// The connection stays open until the process exits, so that `redis-cli shutdown` returns only after the last dump.
+    /// The connection stays open until the process exits, so that `redis-cli shutdown` returns only after the last dump, and so
+    /// that a replica gets the last write.
     pub(crate) awaits_exit: bool,
     /// On a follower, the requests that have been forwarded to the leader.
     pub(crate) pipe: Option<Box<Pipe>>,
@@ -65,7 +66,6 @@ pub(crate) struct Session {
     pub(super) subscriptions: Option<Box<Subscriptions>>,
     pub(crate) tracking: TrackingState,
     pub(crate) reply_mode: ReplyMode,
-    pub(crate) sync_options: SyncOptions,
     pub(crate) last_request_at: Instant,
     pub(crate) last_command: Option<&'static Command>,
     pub(crate) totals: Totals,
@@ -104,21 +104,34 @@ impl Wait {
 pub(crate) enum Awaited {
     Keys,
     EndOfPause,
-    /// WAIT or WAITAOF.
-    Acknowledgements {
-        wanted: Acknowledgements,
-        is_durable: bool,
-        /// The client's writes are durable once this core's journal batch with this number is durable. The field is then set to `None`.
-        batch: Option<u64>,
-    },
-    /// WAIT or WAITAOF on the leader of a replicated cluster.
-    Followers {
-        wanted: Acknowledgements,
-        /// A log index that includes the client's writes. It is known once this core has received the next `Progress` message.
-        index: Option<u64>,
-        /// The number of followers that have reached the index.
-        count: u64,
-    },
+    Acknowledgements(PendingAcknowledgements),
+}
+
+/// The progress of WAIT or WAITAOF.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PendingAcknowledgements {
+    pub(crate) wanted: Acknowledgements,
+    pub(crate) is_durable: bool,
+    /// The client's writes are durable once this core's journal batch with this number is durable. The field is then set to `None`.
+    pub(crate) batch: Option<u64>,
+    /// A log index that includes the client's writes, once it is known, and the number of followers that have reached it.
+    pub(crate) index: Option<u64>,
+    pub(crate) followers: u64,
+    /// The number of the wait on its core.
+    pub(crate) number: u64,
+    /// Like `index` and `followers`, for the stream of the replicas.
+    pub(crate) offset: Option<u64>,
+    pub(crate) replicas: u64,
+}
+
+impl PendingAcknowledgements {
+    pub(crate) fn is_satisfied(&self) -> bool {
+        self.wanted.is_satisfied(self.is_durable, self.followers + self.replicas)
+    }
+
+    pub(crate) fn write_reply(&self, into: &mut resp::Writer<'_>) {
+        self.wanted.write_reply(self.is_durable, self.followers + self.replicas, into);
+    }
 }
 
 /// The input that has been read from a client since it connected.
@@ -166,7 +179,6 @@ impl Session {
             subscriptions: None,
             tracking: TrackingState::default(),
             reply_mode: ReplyMode::On,
-            sync_options: SyncOptions::default(),
             last_request_at: info.connected_at,
             last_command: None,
             totals: Totals::default(),
@@ -248,7 +260,12 @@ impl Session {
 
     /// Whether a filter of CLIENT LIST or CLIENT KILL selects this client.
     pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
-        filter.is_subscriber.is_none_or(|wanted| wanted == self.is_subscriber()) && self.info.matches(filter)
+        let kind = match (self.info.is_replica, self.is_subscriber()) {
+            (true, _) => ClientKind::Replica,
+            (false, true) => ClientKind::Subscriber,
+            (false, false) => ClientKind::Normal,
+        };
+        filter.kind.is_none_or(|wanted| wanted == kind) && self.info.matches(filter)
     }
 
     /// The version of RESP; 2 for framed text.
@@ -402,7 +419,7 @@ impl Session {
     /// Whether further input is discarded.
     #[inline]
     pub(super) fn ignores_input(&self, is_shutting_down: bool) -> bool {
-        self.is_closing || (is_shutting_down && self.input.is_drained())
+        self.is_closing || (is_shutting_down && self.input.is_drained() && !self.info.is_replica)
     }
 
     /// Leaves the rest of the input for later.
@@ -456,6 +473,7 @@ impl Session {
         let last = self.last_command.map_or("NULL", |command| command.name);
         let flags = [
             (self.is_monitor(), 'O'),
+            (self.info.is_replica, 'S'),
             (self.is_subscriber(), 'P'),
             (self.exec.multi.is_some(), 'x'),
             (self.is_waiting(), 'b'),

@@ -32,8 +32,9 @@ pub(super) struct Sessions {
     pub(super) deadlines: BTreeSet<(Instant, ConnId)>,
     /// The clients in WAITAOF, each with the batch that must become durable.
     pub(super) awaited_batches: BTreeSet<(u64, ConnId)>,
-    /// The clients in WAIT or WAITAOF that wait for followers to acknowledge their writes.
-    pub(super) awaiting_followers: BTreeSet<ConnId>,
+    /// The clients in WAIT or WAITAOF, and the number of the last such wait.
+    pub(super) awaiting_acknowledgements: BTreeSet<ConnId>,
+    pub(super) last_wait: u64,
     /// Waiters whose waits have ended, and which have yet to be removed from the queues of their keys.
     pub(super) ended_waits: Vec<Arc<Waiter>>,
     /// A long reply is written from a copy of its collection. These copies are no longer needed and are waiting to be freed.
@@ -125,11 +126,9 @@ impl Sessions {
         if let Some(deadline) = wait.deadline {
             self.deadlines.remove(&(deadline, session.conn));
         }
-        if let Awaited::Acknowledgements { batch: Some(batch), .. } = wait.awaited {
-            self.awaited_batches.remove(&(batch, session.conn));
-        }
-        if let Awaited::Followers { .. } = wait.awaited {
-            self.awaiting_followers.remove(&session.conn);
+        if let Awaited::Acknowledgements(wait) = wait.awaited {
+            wait.batch.inspect(|batch| _ = self.awaited_batches.remove(&(*batch, session.conn)));
+            self.awaiting_acknowledgements.remove(&session.conn);
         }
         self.ended_waits.extend(wait.waiter.filter(|waiter| !is_served || waiter.condition.keys.len() > 1));
     }

@@ -33,6 +33,18 @@ impl Clients {
         self.release(session, cx);
     }
 
+    /// Sends bytes that are no reply, such as the stream for a replica, unless the client has disconnected.
+    pub(crate) fn send_raw<'a>(
+        &mut self,
+        conn: ConnId,
+        pieces: impl IntoIterator<Item = Piece<'a>>,
+        cx: &mut impl Context,
+    ) {
+        let Some(mut session) = self.sessions.take(conn) else { return };
+        pieces.into_iter().for_each(|piece| self.reply_raw(&mut session, piece));
+        self.release(session, cx);
+    }
+
     /// Completes the reply, and closes the connection once the client has read it.
     pub(crate) fn end_parts(&mut self, to: ReplyTo, cx: &mut impl Context) {
         let Some(mut session) = self.sessions.take(to.conn) else { return };

@@ -3,7 +3,7 @@
 //! A waiting client has no place reserved among its replies, because push messages would be held up behind that place.
 
 use super::Clients;
-use crate::clients::session::{Awaited, Session, Wait};
+use crate::clients::session::{Awaited, PendingAcknowledgements, Session, Wait};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::keyspace::waiters::{WaitToken, Waiter};
@@ -21,21 +21,17 @@ impl Clients {
     }
 
     /// Blocks a client in WAIT or WAITAOF.
-    pub(crate) fn begin_timed_wait(
+    pub(crate) fn await_acknowledgements(
         &mut self,
         session: &mut Session,
-        awaited: Awaited,
-        timeout: Option<Duration>,
+        wait: PendingAcknowledgements,
         cx: &mut impl Context,
     ) {
-        if let Awaited::Acknowledgements { batch: Some(batch), .. } = awaited {
-            self.sessions.awaited_batches.insert((batch, session.conn));
-        }
-        if let Awaited::Followers { .. } = awaited {
-            self.sessions.awaiting_followers.insert(session.conn);
-        }
-        self.begin_wait_for(session, awaited, WaitToken::default());
-        self.set_timeout(session, timeout, cx);
+        self.sessions.awaited_batches.extend(wait.batch.map(|batch| (batch, session.conn)));
+        self.sessions.awaiting_acknowledgements.insert(session.conn);
+        self.begin_wait_for(session, Awaited::Acknowledgements(wait), WaitToken::default());
+        let timeout_ms = wait.wanted.timeout_ms;
+        self.set_timeout(session, (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)), cx);
     }
 
     pub(super) fn begin_wait_for(&mut self, session: &mut Session, awaited: Awaited, token: WaitToken) {
@@ -67,27 +63,6 @@ impl Clients {
                 self.wait_timer = Some(deadline);
                 cx.set_timer_at(Timer::Waits.id(), deadline);
             }
-        }
-    }
-
-    /// Handles the clients in WAITAOF whose writes have become durable.
-    pub(crate) fn on_durable(&mut self, durable: u64, cx: &mut impl Context) {
-        while let Some(&(_, conn)) =
-            self.sessions.awaited_batches.first().filter(|(batch, _)| *batch <= durable)
-        {
-            self.sessions.awaited_batches.pop_first();
-            let Some(mut session) = self.sessions.take(conn) else { continue };
-            if let Some(Wait { awaited: Awaited::Acknowledgements { wanted, is_durable, batch }, .. }) =
-                &mut session.wait
-            {
-                (*is_durable, *batch) = (true, None);
-                let wanted = *wanted;
-                if wanted.is_satisfied(true, 0) {
-                    self.reply(&mut session, |reply| wanted.write_reply(true, 0, &mut reply.resp()));
-                    self.end_wait(&mut session, true, cx);
-                }
-            }
-            self.release(session, cx);
         }
     }
 
@@ -144,12 +119,7 @@ impl Clients {
         if is_ended {
             let _ = self.try_reply(&mut session, |reply| {
                 match awaited {
-                    Some(Awaited::Acknowledgements { wanted, is_durable, .. }) => {
-                        wanted.write_reply(is_durable, 0, &mut reply.resp())
-                    }
-                    Some(Awaited::Followers { wanted, count, .. }) => {
-                        wanted.write_reply(true, count, &mut reply.resp())
-                    }
+                    Some(Awaited::Acknowledgements(wait)) => wait.write_reply(&mut reply.resp()),
                     _ => reply.resp().null_array(),
                 }
                 error.map_or(Ok(()), Err)

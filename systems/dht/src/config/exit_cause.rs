@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 pub enum ExitCause {
     /// The node has only just loaded the files of Redis, and has then found its cluster.
     ClusterExists,
-    /// The node cannot be a cluster member with its current data directory, or cannot follow its primary. A restart would not help.
+    /// The node cannot be a cluster member with its current data directory. A restart would not help.
     Misconfigured,
 }
 

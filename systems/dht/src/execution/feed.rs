@@ -12,7 +12,7 @@ use dht_data::keyspace::export::ExportId;
 use dht_data::keyspace::journal::Journal;
 use std::collections::VecDeque;
 
-/// A reader that leaves more than this many bytes of records in its queue loses them.
+/// A reader that leaves more than this many bytes of records in its queue at the end of a turn loses them.
 const QUEUE_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,6 @@ impl Queue {
                 self.exports.retain(|other| other != id);
                 self.has_point = true;
             }
-            Event::Record(_) if self.has_point && self.bytes > QUEUE_MAX => return self.push(&Event::Lost),
             Event::Record(_) if self.has_point => {}
             Event::Point(_) | Event::Record(_) => return,
             Event::Lost => *self = Self::new(self.reader),
@@ -115,6 +114,14 @@ impl Feed {
         queue.events.pop_front().inspect(|event| queue.bytes -= event.bytes())
     }
 
+    /// Must be called after the readers have had the chance to take their events.
+    pub(crate) fn limit_queues(&mut self) {
+        self.queues
+            .iter_mut()
+            .filter(|queue| queue.bytes > QUEUE_MAX)
+            .for_each(|queue| queue.push(&Event::Lost));
+    }
+
     /// The number of events that have arrived. They have all reached their readers' queues once `committed` has the same value.
     pub(crate) fn received(&self) -> u64 {
         self.committed + self.uncommitted.len() as u64
@@ -122,6 +129,10 @@ impl Feed {
 
     pub(crate) fn committed(&self) -> u64 {
         self.committed
+    }
+
+    pub(super) fn has_uncommitted_records(&self) -> bool {
+        self.uncommitted.iter().any(|event| matches!(event, Event::Record(_)))
     }
 
     /// Adds the effects of a core's batch.
@@ -212,7 +223,10 @@ mod tests {
         feed.on_export_began(EXPORT);
         feed.advance(&Journal::new(Durability::Memory));
         let record = Bytes::from(vec![0; QUEUE_MAX / 2]);
-        (0..4).for_each(|_| feed.on_applied(Event::Record(record.clone())));
+        for _ in 0..4 {
+            feed.on_applied(Event::Record(record.clone()));
+            feed.limit_queues();
+        }
         assert_eq!(events(&mut feed, Reader::AppendOnly), [Event::Lost]);
     }
 }

@@ -2,7 +2,6 @@
 //! and yields the batches of changes that arrive from the primary.
 
 use crate::config::Config;
-use crate::config::exit_cause::ExitReport;
 use crate::config::replication::Replication;
 use crate::execution::outbox::{Outbox, ReplicaOfEvent, Shipment};
 use crate::execution::raft_state::Replicated;
@@ -13,7 +12,7 @@ use crate::log::recovery::Summary;
 use crate::membership::member_list::FOUNDER;
 use crate::message::{DhtContext, LogState};
 use crate::replicaof::batch::Batch;
-use crate::replicaof::{Answer, Node, Order, PRIMARY_IS_DHT, Receiver};
+use crate::replicaof::{Answer, Node, Order, Receiver};
 use crate::stats::replicaof::ReplicaOfStatus;
 use crate::timer::Timer;
 use core::time::Duration;
@@ -36,7 +35,6 @@ const NOT_A_NEW_CLUSTER: Error = Error::new(
 
 #[derive(Debug, Default)]
 pub(crate) struct Following {
-    pub(crate) exit_report: ExitReport,
     /// Commands with any of these flags are refused.
     refused: Flags,
     /// Set from start-up if the configuration specifies a primary. It is cleared once the node has either stored that primary with its data
@@ -45,8 +43,6 @@ pub(crate) struct Following {
     /// Set on a replicated node whose data directory has been used before. Such a node ignores the primary in its configuration.
     has_history: bool,
     must_unblock_clients: bool,
-    /// No data will arrive from a dht, so reads and health checks fail while this is set.
-    pub(crate) is_primary_dht: bool,
     /// This field and those below it are used only on core 0. The receiver handles the connection to the primary, and is created when
     /// it is first needed.
     pub(super) receiver: Option<Box<Receiver>>,
@@ -67,13 +63,7 @@ impl Following {
 
     #[cold]
     fn refusal(&self) -> Error {
-        match self.refused & READONLY {
-            0 => READ_ONLY,
-            _ if self.is_primary_dht => {
-                format!("MASTERDOWN {PRIMARY_IS_DHT}; REPLICAOF NO ONE ends this state").into()
-            }
-            _ => LOADING,
-        }
+        if self.refused & READONLY == 0 { READ_ONLY } else { LOADING }
     }
 
     pub(super) fn refused(&self) -> Flags {
@@ -99,12 +89,9 @@ impl Following {
     }
 
     pub(super) fn update_refusals(&mut self, upstream: &Upstream, core: CoreId) {
-        let follows = upstream.primary.is_some()
-            || self.is_primary_dht
-            || (self.is_starting && !upstream.is_set_by_command);
+        let follows = upstream.primary.is_some() || (self.is_starting && !upstream.is_set_by_command);
         self.must_unblock_clients |= follows && self.refused == 0;
-        let lacks_data = upstream.is_loading() || self.is_primary_dht;
-        self.refused = if follows { WRITE } else { 0 } | if lacks_data { READONLY } else { 0 };
+        self.refused = if follows { WRITE } else { 0 } | if upstream.is_loading() { READONLY } else { 0 };
         if core == SEQUENCER && (follows || self.configured.is_some()) {
             self.receiver.get_or_insert_default();
         }
@@ -158,12 +145,11 @@ impl Following {
 
     /// Returns whether the refusals must be [updated](Self::update_refusals).
     pub(super) fn on_event(&mut self, event: ReplicaOfEvent, cx: &mut impl DhtContext) -> bool {
-        let changes_refusals = matches!(event, ReplicaOfEvent::Started | ReplicaOfEvent::PrimaryIsDht(_));
+        let changes_refusals = matches!(event, ReplicaOfEvent::Started);
         match event {
             ReplicaOfEvent::Order(order) => self.receiver.get_or_insert_default().add_order(*order),
             ReplicaOfEvent::Applied(batch) => self.applied = Some(batch),
             ReplicaOfEvent::Started => self.is_starting = false,
-            ReplicaOfEvent::PrimaryIsDht(is_dht) => self.is_primary_dht = is_dht,
         }
         // The receiver may already have run in this turn, so force another turn in which it sees this event.
         cx.set_timer(Timer::PrimaryBatch.id(), Duration::ZERO);
@@ -202,7 +188,7 @@ impl Following {
             // On a replicated node, a batch is applied only while this core holds the leader's lease. The lease proves that all cores have
             // applied the entries of earlier leaders.
             state => {
-                if receiver.advance(node, &self.exit_report, cx)
+                if receiver.advance(node, cx)
                     && state == LogState::Open
                     && raft.is_none_or(|replicated| replicated.may_lead(cx.now()))
                 {
@@ -234,14 +220,6 @@ impl Following {
             return receiver.add_order(Order { change, client: None, is_from_sentinel: false });
         };
         receiver.answers.push_back(Answer { client: None, status, after: 0 });
-    }
-
-    /// Informs all cores when the primary turns out to be a dht, and when that ends.
-    pub(super) fn announce_primary(&mut self, outbox: &mut Outbox) {
-        let is_dht = self.receiver.as_deref().is_some_and(Receiver::is_primary_dht);
-        if core::mem::replace(&mut self.is_primary_dht, is_dht) != is_dht {
-            outbox.ship_to_all(|| Shipment::ReplicaOf(ReplicaOfEvent::PrimaryIsDht(is_dht)));
-        }
     }
 
     /// Sends the answers to REPLICAOF whose changes are durable. With a `failure`, all waiting answers become that error.

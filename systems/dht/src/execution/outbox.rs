@@ -92,6 +92,8 @@ pub(crate) enum Shipment {
     Log(LogInput),
     /// The [feed](super::feed) has gained its first reader, or lost its last one.
     Followed(bool),
+    /// A client of the sender has begun the WAIT with this number. `None` means that no client waits any longer.
+    AwaitReplicas(Option<u64>),
     Directive(DirectiveMessage),
     Topology(Arc<Topology>),
     /// Marks the position in the log at which the leader began a checksum of its data. The checksum includes the effects of all batches
@@ -196,8 +198,6 @@ pub(crate) enum ReplicaOfEvent {
     /// Core 0 has handled the configuration's `replicaof` setting: it has either stored that primary with the data or decided to ignore the
     /// setting.
     Started,
-    /// Core 0 has found that the primary is a dht, or that this no longer holds.
-    PrimaryIsDht(bool),
 }
 
 /// A message between cores about denied access.
@@ -327,6 +327,7 @@ impl Shipment {
                 | Self::QueuedBytes(_)
                 | Self::EndStrictOrder
                 | Self::Followed(_)
+                | Self::AwaitReplicas(_)
                 | Self::Common(..)
                 | Self::Discard(_)
                 | Self::Evict(_)

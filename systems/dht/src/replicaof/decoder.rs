@@ -18,17 +18,11 @@ const UNIT_MAX: usize = u32::MAX as usize;
 const LINE_MAX: usize = 4096;
 /// The length of a replication ID, and of the mark that ends a diskless snapshot.
 const ID_BYTES: usize = 40;
-/// A request that identifies a dht without a login. Redis does not know the command, whereas a dht reports its missing arguments.
-pub(super) const PROBE: &[u8] = b"SHARDING";
 
 #[derive(Debug)]
 pub(super) enum Fault {
     /// The connection or the handshake has failed. A new connection may succeed.
     Link(String),
-    /// The server has answered the handshake with an error, such as for a wrong password. It may be a dht.
-    Denied(String),
-    /// The server is a dht, which sends no stream of writes.
-    Dht,
     /// The primary's data cannot be applied.
     Data(String),
 }
@@ -58,7 +52,6 @@ pub(super) struct Decoder {
 
 #[derive(Debug)]
 enum Phase {
-    Probe { options: usize },
     Login { options: usize },
     Options { left: usize },
     SyncReply,
@@ -89,9 +82,9 @@ struct Commands {
 
 impl Decoder {
     /// `options` is the number of REPLCONF requests after the login, and `position` is the point in the primary's stream that this node's
-    /// data have reached. With `has_probe`, a [`PROBE`] precedes the login.
-    pub(super) fn new(has_probe: bool, options: usize, position: Option<Position>) -> Self {
-        let phase = if has_probe { Phase::Probe { options } } else { Phase::Login { options } };
+    /// data have reached.
+    pub(super) fn new(options: usize, position: Option<Position>) -> Self {
+        let phase = Phase::Login { options };
         Self { buffer: Vec::new(), start: 0, needed: 0, phase, position }
     }
 
@@ -163,13 +156,6 @@ impl Decoder {
         self.phase = match (&self.phase, &words[..]) {
             // The primary sends empty lines while it prepares a snapshot.
             (_, [""]) => return Ok(Step::Continue),
-            (Phase::Probe { .. }, ["-ERR", "wrong", "number", ..])
-            | (Phase::SyncReply, ["-ERR", "a", "Redis", "replica", ..]) => return Err(Fault::Dht),
-            // Redis closes the connection after these errors, so the login would not get them again.
-            (Phase::Probe { .. }, ["-DENIED", ..] | ["-ERR", "max", ..]) => {
-                return Err(unexpected(line.as_bytes()));
-            }
-            (&Phase::Probe { options }, _) => Phase::Login { options },
             (&Phase::Login { options }, ["+OK" | "+PONG"] | ["-NOPERM", ..]) => {
                 Phase::Options { left: options }
             }
@@ -206,8 +192,7 @@ impl Decoder {
 fn unexpected(line: &[u8]) -> Fault {
     let is_about_login =
         [&b"-NOAUTH"[..], b"-WRONGPASS", b"-ERR AUTH"].iter().any(|code| line.starts_with(code));
-    let fault = if line.starts_with(b"-") { Fault::Denied } else { Fault::Link };
-    fault(match line {
+    Fault::Link(match line {
         // This error is not quoted, because it repeats the command's arguments, which may include the password.
         _ if line.starts_with(b"-ERR unknown command") => {
             "the primary does not offer replication: copy its keys with dht export and dht import".to_owned()
@@ -345,7 +330,7 @@ mod tests {
     /// Decodes a full sync in pieces of `size` bytes, and describes the batches.
     fn decode(snapshot: &[u8], size: usize) -> Result<Vec<String>, Fault> {
         let handshake = format!("+PONG\r\n-ERR Unrecognized\r\n\n+FULLRESYNC {ID} 7\r\n\n\n");
-        let mut decoder = Decoder::new(false, 1, None);
+        let mut decoder = Decoder::new(1, None);
         let mut found = Vec::new();
         let parts = [handshake.as_bytes(), snapshot, TRANSACTION.as_bytes(), &TRANSACTION.as_bytes()[..45]];
         for piece in parts.iter().flat_map(|part| part.chunks(size)) {

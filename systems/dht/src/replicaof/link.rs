@@ -2,7 +2,7 @@
 //! timeouts and its back-pressure.
 
 use super::batch::Work;
-use super::decoder::{Decoder, Fault, PROBE, Step};
+use super::decoder::{Decoder, Fault, Step};
 use crate::config::Config;
 use crate::message::DhtContext;
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
@@ -35,7 +35,8 @@ pub(crate) struct Node<'a> {
     pub(crate) config: &'a Config,
     pub(crate) settings: &'a ReplicaOf,
     pub(crate) journal: &'a Journal,
-    pub(crate) is_replicated: bool,
+    /// The ID of this node's cluster, or 0.
+    pub(crate) cluster: u64,
     pub(crate) has_other_shards: bool,
 }
 
@@ -70,18 +71,10 @@ struct Applied {
 }
 
 impl Link {
-    pub(super) fn dial(
-        primary: &Primary,
-        has_probe: bool,
-        node: &Node<'_>,
-        cx: &mut impl DhtContext,
-    ) -> Self {
+    pub(super) fn dial(primary: &Primary, node: &Node<'_>, cx: &mut impl DhtContext) -> Self {
         let ReplicaOf { user, password, uses_tls, .. } = node.settings;
         let tls = uses_tls.then(|| Tls::new(primary.host.as_str()));
         let conn = cx.dial(Dial { to: primary.address(), from: None, tls, by: cx.now() + DIAL_TIMEOUT });
-        if has_probe {
-            send(conn, &[PROBE], cx);
-        }
         match (user.as_bytes(), &password[..]) {
             (_, []) => send(conn, &[b"PING"], cx),
             ([], password) => send(conn, &[b"AUTH", password], cx),
@@ -90,9 +83,11 @@ impl Link {
         let network = &node.config.network;
         let port = network.tls.port.filter(|_| *uses_tls).or(network.resp.map(|at| at.port()));
         let port = port.unwrap_or(0).to_string();
+        // A dht refuses a replica of its own cluster. Redis ignores capabilities that it does not know.
+        let identity = format!("dht-{}", node.cluster);
         let options: [&[&[u8]]; 3] = [
             &[b"REPLCONF", b"listening-port", port.as_bytes()],
-            &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
+            &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", identity.as_bytes()],
             // Valkey sends hashes with expiring fields only to a replica that reports at least this version.
             &[b"REPLCONF", b"version", b"9.0.0"],
         ];
@@ -100,7 +95,7 @@ impl Link {
         cx.set_timer(Timer::PrimaryLink.id(), HEARTBEAT_INTERVAL);
         Self {
             conn,
-            decoder: Decoder::new(has_probe, options.len(), node.upstream.position().cloned()),
+            decoder: Decoder::new(options.len(), node.upstream.position().cloned()),
             state: LinkState::Handshake,
             ended: None,
             drain_deadline: None,

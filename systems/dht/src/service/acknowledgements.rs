@@ -1,17 +1,16 @@
-//! WAIT and WAITAOF. Without replication there are no replicas, so a client that asks for a replica's acknowledgement waits until its
-//! timeout.
+//! WAIT and WAITAOF. They count both the followers of a replicated shard and the [replicas](super::replicas) of this node.
 //!
-//! These commands are not read until the client's earlier requests have their replies (except for WAIT without replication). With `sync`
-//! durability, the client's writes are durable by then. With `batch` or `write`, their effects have been sent to the log, so it is enough
-//! to wait until this core's next batch is durable.
+//! These commands are not read until the client's earlier requests have their replies. With `sync` durability, the client's writes are
+//! durable by then. With `batch` or `write`, their effects have been sent to the log, so it is enough to wait until this core's next batch
+//! is durable.
 
 use crate::clients::Clients;
-use crate::clients::session::{Awaited, Session};
+use crate::clients::session::{PendingAcknowledgements, Session};
 use crate::config::Config;
 use crate::execution::engine::Engine;
+use crate::execution::outbox::Shipment;
 use crate::log::SEQUENCER;
-use crate::message::{ArchivedProgress, DhtContext, Message, ToReplica};
-use core::time::Duration;
+use crate::message::{ArchivedProgress, DhtContext, Message, ReplicaProgress, ToReplica};
 use dht_data::commands::row::Command;
 use dht_data::commands::server_command::Acknowledgements;
 use dht_data::commands::table::id_of;
@@ -22,9 +21,8 @@ const WAIT: usize = id_of("wait");
 const WAITAOF: usize = id_of("waitaof");
 
 /// Returns whether the next request is a WAIT or a WAITAOF that must wait for earlier replies.
-pub(super) fn postpone_wait(session: &mut Session, next: &Command, is_replicated: bool) -> bool {
-    let id = usize::from(next.id);
-    let must_wait = (id == WAITAOF || (id == WAIT && is_replicated)) && session.is_pipelining();
+pub(super) fn postpone_wait(session: &mut Session, next: &Command) -> bool {
+    let must_wait = matches!(usize::from(next.id), WAIT | WAITAOF) && session.is_pipelining();
     session.held.at_barrier |= must_wait;
     must_wait
 }
@@ -44,32 +42,47 @@ pub(super) fn wait(
     if wanted.local == Some(true) && durability == Durability::Memory {
         return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".into());
     }
-    let timeout = (wanted.timeout_ms > 0).then(|| Duration::from_millis(wanted.timeout_ms));
-    if let Some(view) = engine.role.optional_view() {
-        if !view.is_leader() {
-            return Err("ERR WAIT cannot be used with replica instances.".into());
-        }
-        // The client's writes are committed, so a majority has them. Inside EXEC, the command must not wait for further followers.
-        let followers = view.majority() as u64 - 1;
-        if session.held.by_transaction {
-            return clients.reply_resp(session, |writer| wanted.write_reply(true, followers, writer));
-        }
-        let awaited = Awaited::Followers { wanted, index: None, count: followers };
-        clients.begin_timed_wait(session, awaited, timeout, cx);
-        request_progress(None, cx);
-        return Ok(());
+    let view = engine.role.optional_view();
+    if view.is_some_and(|view| !view.is_leader()) {
+        return Err("ERR WAIT cannot be used with replica instances.".into());
     }
-    let is_durable = durability == Durability::Sync;
+    let is_replicated = view.is_some();
+    let mut wait = PendingAcknowledgements {
+        wanted,
+        is_durable: durability == Durability::Sync,
+        batch: None,
+        // On a shard, the reply waits for the first report, so that it counts all followers.
+        index: (!is_replicated).then_some(0),
+        // The client's writes are committed, so a majority has them.
+        followers: view.map_or(0, |view| view.majority() as u64 - 1),
+        number: clients.next_wait_number(),
+        offset: None,
+        replicas: 0,
+    };
     // Inside EXEC, the command must not wait.
-    if wanted.is_satisfied(is_durable, 0) || session.held.by_transaction {
-        clients.reply(session, |reply| wanted.write_reply(is_durable, 0, &mut reply.resp()));
-        return Ok(());
+    if session.held.by_transaction || (wait.is_satisfied() && !is_replicated && !engine.is_followed()) {
+        return clients.reply_resp(session, |writer| wait.write_reply(writer));
     }
-    let batch = (wanted.local.is_some() && durability.syncs_later())
-        .then(|| engine.log.request_durability(&mut engine.data));
-    let awaited = Awaited::Acknowledgements { wanted, is_durable, batch };
-    clients.begin_timed_wait(session, awaited, timeout, cx);
+    if wanted.local.is_some() && durability.syncs_later() {
+        wait.batch = Some(engine.log.request_durability(&mut engine.data));
+    }
+    clients.await_acknowledgements(session, wait, cx);
+    if is_replicated {
+        request_progress(None, cx);
+    }
+    engine.ship_after_effects(Shipment::AwaitReplicas(Some(wait.number)));
     Ok(())
+}
+
+pub(super) fn on_replica_progress(
+    progress: &ReplicaProgress,
+    clients: &mut Clients,
+    engine: &mut Engine,
+    cx: &mut impl DhtContext,
+) {
+    if !clients.on_replica_progress(progress, cx) {
+        engine.outbox.ship(SEQUENCER, Shipment::AwaitReplicas(None));
+    }
 }
 
 pub(super) fn on_progress(progress: &ArchivedProgress, clients: &mut Clients, cx: &mut impl DhtContext) {

@@ -4,6 +4,7 @@ use super::Dht;
 use super::idle_cores::Activity;
 use super::queries::{Answer, Finished, NOT_REPLICATED};
 use crate::clients::session::Session;
+use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, QueryResult};
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::ServerInfo;
@@ -170,6 +171,7 @@ impl Dht {
             Query::ResetStats => {
                 let current = self.core_stats();
                 self.engine.stats.reset(current);
+                self.replicas.counters = Default::default();
                 self.engine.data.stores.iter_mut().for_each(|store| store.bytes_peak = 0);
             }
             Query::Configure(changes) => {
@@ -197,6 +199,7 @@ impl Dht {
             stats.is_rewriting = scheduler.rewrites.is_in_progress();
             stats.has_rewrite_failed = scheduler.rewrites.has_last_failed();
         }
+        stats.replicas = (self.node.shard.core == SEQUENCER).then(|| self.replicas.status(&self.engine));
         stats.arrangement = self.spreading.stats(&self.engine);
         stats.forwarded = self.nodes.forwarded;
         stats.forward_failures = self.nodes.failed;

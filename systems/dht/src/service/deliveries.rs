@@ -32,6 +32,10 @@ impl Dht {
                     writer.on_part(id, part, &mut self.engine, cx);
                 }
             }
+            Shipment::Export(id, part) if id.is_for_replica() => {
+                return self.replicas.on_part(id, part, &mut self.clients, &mut self.engine, cx);
+            }
+            Shipment::AwaitReplicas(number) => return self.replicas.on_wait(from, number, &self.engine, cx),
             Shipment::Export(id, part) => {
                 return self.exports.on_part(id, part, &mut self.clients, cx);
             }

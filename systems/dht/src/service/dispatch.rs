@@ -3,6 +3,7 @@
 use super::acknowledgements::postpone_wait;
 use super::cluster_commands::explain_administration;
 use super::pubsub::{self, check_subscriber};
+use super::replicas::postpone_psync;
 use super::submission::{hold_reply, submit};
 use super::{Dht, blocking, pause, runs, sentinel, sentinel_port, transactions};
 use crate::clients::Port;
@@ -77,7 +78,8 @@ impl Dht {
                 !command.has_one_key
                     && (pubsub::postpone(session, command, &self.engine)
                         || self.placement().postpone(session, command, words)
-                        || postpone_wait(session, command, self.node.config.replication.is_some()))
+                        || postpone_wait(session, command)
+                        || postpone_psync(session, command, self.node.shard.core))
             })
     }
 

@@ -49,6 +49,7 @@ impl Dht {
         self.send_output(cx);
         if self.engine.feed.has_readers() {
             self.forward_feed(cx);
+            self.engine.feed.limit_queues();
         }
         self.adopt_changes(cx);
         self.report_progress(cx);
@@ -114,6 +115,7 @@ impl Dht {
         if let Some(scheduler) = &mut self.dump_scheduler {
             scheduler.appender.advance(&mut self.engine.feed, cx);
         }
+        self.replicas.forward(&mut self.clients, &mut self.engine, cx);
     }
 
     /// Applies the users, the settings and the role to the clients. On a replicated node, the previous phase has applied log entries, which
@@ -130,8 +132,9 @@ impl Dht {
     #[inline]
     fn report_progress(&mut self, cx: &mut impl DhtContext) {
         self.publish_client_load(cx);
-        let is_dumping = self.dump_writer().is_some();
-        self.shutdown.advance(&self.metrics_server, &self.clients, &self.engine, is_dumping, cx);
+        let is_copying = !self.shutdown.is_running()
+            && (self.dump_writer().is_some() || self.replicas.are_behind(&self.engine));
+        self.shutdown.advance(&self.metrics_server, &self.clients, &self.engine, is_copying, cx);
     }
 
     #[inline]
@@ -200,6 +203,7 @@ impl Dht {
         }
         self.metrics_server.drain(cx);
         self.exports.abort_all(&mut self.clients, cx);
+        self.replicas.shut_down(by, &mut self.clients, &mut self.engine, cx);
         self.engine.long_script.shut_down();
         self.clients.shut_down(cx);
     }

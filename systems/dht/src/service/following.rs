@@ -17,8 +17,8 @@ pub(super) fn change_role(session: &mut Session, change: RoleChange, engine: &mu
     if matches!(change, RoleChange::Follow(_)) && engine.cluster.has_other_nodes() {
         return Err(STATIC_NODES);
     }
-    // After a FAILOVER, the former primary expects to replicate from this node over this connection. This node will send it no writes,
-    // so close the connection. Otherwise the former primary would report a working link.
+    // After a FAILOVER, the former primary expects this connection to continue its own stream, which this node cannot do. Once the
+    // connection is closed, it asks for a snapshot on a new one.
     session.is_closing |= matches!(change, RoleChange::TakeOver { .. });
     session.held.at_barrier = true;
     Following::change_role(

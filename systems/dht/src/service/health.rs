@@ -2,7 +2,6 @@
 
 use super::shutdown::Shutdown;
 use crate::execution::engine::Engine;
-use crate::replicaof::PRIMARY_IS_DHT;
 use crate::stats::metrics_server::Probe;
 use dht_data::protocol::errors::StorageError;
 
@@ -29,9 +28,6 @@ pub(super) fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Opti
         && let Some(primary) = engine.common.upstream.primary.as_ref()
     {
         return Some(format!("this node is a read-only replica of {primary}"));
-    }
-    if engine.following.is_primary_dht {
-        return Some(PRIMARY_IS_DHT.to_owned());
     }
     if probe == Probe::IsReady && engine.common.upstream.awaits_copy() {
         return Some("this node has not copied the data of its primary yet".to_owned());

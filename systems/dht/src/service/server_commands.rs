@@ -88,7 +88,14 @@ impl Dht {
         match command {
             ServerCommand::Ok => {}
             ServerCommand::NoReply => return Ok(()),
-            ServerCommand::ConfigureSync(options) => session.sync_options.update(options),
+            ServerCommand::ConfigureSync(options) => session.info.sync_options.update(*options),
+            ServerCommand::Acknowledge(offsets) => {
+                self.replicas.on_acknowledgement(session.conn, offsets);
+                return Ok(());
+            }
+            ServerCommand::Psync(id, offset) => {
+                return self.replicas.psync(session, (id, offset), self.shutdown, clients, engine, cx);
+            }
             ServerCommand::Select(database) => session.database = database,
             ServerCommand::Auth(credentials) => {
                 self.permissions().authenticate(session, credentials, "AUTH", cx)?

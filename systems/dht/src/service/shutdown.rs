@@ -21,7 +21,7 @@ pub(super) enum Shutdown {
     },
     /// This core's clients make no more changes, and the sequencer has been notified.
     Drained,
-    /// All cores have drained, and the data are safe. Clients may still have to read replies, and core 0 writes the last dump.
+    /// All cores have drained, and the data are safe. Clients may still have to read replies, and core 0 completes the last dump and the replicas.
     Stopped,
     Complete,
 }
@@ -39,7 +39,7 @@ impl Shutdown {
         metrics_server: &MetricsServer,
         clients: &Clients,
         engine: &Engine,
-        is_dumping: bool,
+        is_copying: bool,
         cx: &mut impl DhtContext,
     ) {
         match *self {
@@ -49,7 +49,7 @@ impl Shutdown {
                 *self = Self::Drained;
                 cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::Drained { saves }));
             }
-            Self::Stopped if !is_dumping && clients.have_left() && metrics_server.is_empty() => {
+            Self::Stopped if !is_copying && clients.have_left() && metrics_server.is_empty() => {
                 *self = Self::Complete;
                 cx.shutdown_complete();
             }

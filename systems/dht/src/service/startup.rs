@@ -9,6 +9,7 @@ use super::listeners::Listeners;
 use super::node::Node;
 use super::permissions::PermissionState;
 use super::queries::Queries;
+use super::replicas::Replicas;
 use super::routing::GatewayState;
 use super::routing::encrypted_pipes::OpeningPipes;
 use super::runs::RunBuilder;
@@ -70,6 +71,7 @@ impl Dht {
                 .filter(|_| shard.core == SEQUENCER)
                 .map(|settings| Box::new(Scheduler::new(settings, &config, shard.cores))),
             exports: Exports::new(config.hooks.warn),
+            replicas: Box::new(Replicas::new(&config)),
             metrics_server,
             shutdown: Shutdown::Running { saves: true },
             spreading: Spreading::new(config.spread, shard, seed),
@@ -107,7 +109,6 @@ fn configured_engine(config: &Config, shard: ShardInfo, seed: Seed) -> Engine {
     if let Some(replication) = &config.replication {
         engine.enable_replication(replication);
     }
-    engine.following.exit_report = config.hooks.exit_report.clone();
     engine.following.configure_primary(config.settings.replica_of.primary.as_ref());
     engine
 }

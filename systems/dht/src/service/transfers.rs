@@ -11,6 +11,7 @@ use crate::clients::session::Session;
 use crate::clients::{Clients, Port};
 use crate::execution::engine::Engine;
 use crate::execution::role::Role;
+use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Stamp};
 use dht_data::commands::row::PUBSUB;
 use machine::{ConnId, CoreId, Parcel, ShardInfo};
@@ -59,6 +60,7 @@ impl Transfers {
     ) -> Option<Box<Session>> {
         // A core's port reports the subscribers of that core, so its clients stay there until they use keys.
         let stays_at_port = session.port.store().is_some()
+            && !session.info.has_sent_psync
             && session.last_command.is_none_or(|command| command.keys.is_empty() || command.has(PUBSUB));
         if stays_at_port || !session.is_movable() || !shutdown.is_running() {
             return Some(session);
@@ -68,7 +70,11 @@ impl Transfers {
             return Some(session);
         }
         let earlier = session.placed_in.replace(engine.cluster.arrangement());
-        let target = self.next_core(session.port, earlier, engine);
+        let target = if session.info.has_sent_psync {
+            SEQUENCER
+        } else {
+            self.next_core(session.port, earlier, engine)
+        };
         if target == self.shard.core {
             return Some(session);
         }

@@ -85,6 +85,11 @@ impl Topology {
         self.owners[usize::from(slot.number())]
     }
 
+    /// Whether this node's shard owns every slot.
+    pub(crate) fn has_all_slots(&self) -> bool {
+        !self.map.is_partitioned() && self.owner(Slot::default()) == self.own
+    }
+
     pub(crate) fn has_several_shards(&self) -> bool {
         self.map.shards.len() > 1
     }

@@ -5,6 +5,7 @@ use crate::stats::arrangement::ArrangementStats;
 use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::RecentTraffic;
 use crate::stats::replicaof::ReplicaOfStatus;
+use crate::stats::replicas::ReplicasStatus;
 use dht_data::commands::table::COMMANDS;
 use dht_data::keyspace::store::Store;
 use machine::CoreId;
@@ -127,6 +128,8 @@ pub struct CoreStats {
     pub view: Option<View>,
     /// The state of REPLICAOF. Only core 0 reports it.
     pub replicaof: Option<ReplicaOfStatus>,
+    /// The replicas that follow this node. Only core 0 reports them.
+    pub replicas: Option<ReplicasStatus>,
     /// Only core 0 reports the arrangement.
     pub arrangement: Option<ArrangementStats>,
 }

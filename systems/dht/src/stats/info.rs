@@ -5,7 +5,7 @@ use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::stats::fields::{human, line};
 use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::{self, Traffic};
-use crate::stats::replication::info_lines;
+use crate::stats::replication::{info_lines, replicas_of};
 use crate::stats::runtime_stats::{CoreRuntimeStats, RuntimeStats};
 use core::fmt::Write as _;
 use data_encoding::HEXLOWER;
@@ -273,6 +273,10 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "instantaneous_input_kbps", kilobytes(bytes_in));
     line(text, "instantaneous_output_kbps", kilobytes(bytes_out));
     line(text, "rejected_connections", sum(cores, |stats| stats.rejected));
+    let syncs = replicas_of(cores).counters;
+    line(text, "sync_full", syncs.full);
+    line(text, "sync_partial_ok", syncs.partial);
+    line(text, "sync_partial_err", syncs.declined_partial);
     line(text, "expired_keys", sum(cores, |stats| stats.expired));
     line(text, "expired_keys_active", sum(cores, |stats| stats.expired_actively));
     line(text, "expired_subkeys", sum(cores, |stats| stats.expired_fields));
@@ -318,7 +322,7 @@ fn cpu(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
 
 fn replication(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     let view = cores.iter().find_map(|stats| stats.view.as_ref()).map(|view| view.for_client(info.is_tls));
-    let mut lines = info_lines(view.as_deref());
+    let mut lines = info_lines(view.as_deref(), &replicas_of(cores));
     cores.iter().flat_map(|stats| &stats.replicaof).for_each(|status| status.amend_info(&mut lines));
     for field in lines {
         let _ = write!(text, "{field}\r\n");

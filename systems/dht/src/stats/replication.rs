@@ -1,8 +1,10 @@
-//! Formats the state of replication for ROLE, INFO, CONFIG GET and `/metrics`. Where Redis reports a replication offset, this server
-//! reports a log index.
+//! Formats the state of replication for ROLE, INFO, CONFIG GET and `/metrics`. Unless a node has a stream for
+//! replicas, it reports a log index where Redis reports a replication offset.
 
 use crate::membership::discovery::{priority, run_id};
 use crate::membership::view::{MemberView, Standing, View};
+use crate::stats::core_stats::CoreStats;
+use crate::stats::replicas::{ReplicaState, ReplicaStatus, ReplicasStatus, StreamStatus};
 use dht_data::config::replica_of::Primary;
 use machine::Metrics;
 use wire::resp::Writer;
@@ -21,12 +23,37 @@ fn own_index(view: &View) -> u64 {
     view.member(view.node).map_or(0, |me| me.index)
 }
 
-fn connected_followers(view: &View) -> impl Iterator<Item = &MemberView> {
-    view.followers().filter(|follower| view.is_leader() && follower.is_reachable)
+pub(crate) fn replicas_of(cores: &[CoreStats]) -> ReplicasStatus {
+    cores.iter().find_map(|stats| stats.replicas.clone()).unwrap_or_default()
+}
+
+fn own_offset(view: Option<&View>, status: &ReplicasStatus) -> u64 {
+    status.stream.as_ref().map_or(view.map_or(0, |view| view.committed), StreamStatus::offset)
+}
+
+/// Returns the connected followers of a leader, and then the replicas. The offset of a follower is behind that of this node by the number
+/// of entries that it lacks.
+fn followers_and_replicas(view: Option<&View>, status: &ReplicasStatus) -> Vec<ReplicaStatus> {
+    let offset = own_offset(view, status);
+    let followers = view.filter(|view| view.is_leader()).into_iter().flat_map(|view| {
+        view.followers().filter(|follower| follower.is_reachable).map(move |follower| ReplicaStatus {
+            host: follower.endpoint.host.to_string(),
+            port: follower.endpoint.port,
+            state: if follower.snapshot_bytes.is_some() {
+                ReplicaState::Snapshot
+            } else {
+                ReplicaState::Online
+            },
+            offset: offset.saturating_sub(lag(view, follower)),
+            // The node closes the link to a follower that falls silent.
+            silent_seconds: 0,
+        })
+    });
+    followers.chain(status.replicas.iter().cloned()).collect()
 }
 
 /// Writes the reply to ROLE.
-pub(crate) fn write_role(view: Option<&View>, into: &mut Writer<'_>) {
+pub(crate) fn write_role(view: Option<&View>, status: &ReplicasStatus, into: &mut Writer<'_>) {
     if let Some(view) = view.filter(|view| !view.is_leader()) {
         let (host, port) = leader_address(view);
         let state = match view.reachable_leader() {
@@ -41,21 +68,22 @@ pub(crate) fn write_role(view: Option<&View>, into: &mut Writer<'_>) {
         into.bulk(state.as_bytes());
         return into.integer(own_index(view) as i64);
     }
-    let followers: Vec<_> = view.into_iter().flat_map(connected_followers).collect();
+    let mut replicas = followers_and_replicas(view, status);
+    replicas.retain(|replica| replica.state == ReplicaState::Online);
     into.array(3);
     into.bulk(b"master");
-    into.integer(view.map_or(0, |view| view.committed as i64));
-    into.array(followers.len());
-    for MemberView { endpoint, index, .. } in followers {
+    into.integer(own_offset(view, status) as i64);
+    into.array(replicas.len());
+    for ReplicaStatus { host, port, offset, .. } in replicas {
         into.array(3);
-        into.bulk(endpoint.host.as_bytes());
-        into.bulk(endpoint.port.to_string().as_bytes());
-        into.bulk(index.to_string().as_bytes());
+        into.bulk(host.as_bytes());
+        into.bulk(port.to_string().as_bytes());
+        into.bulk(offset.to_string().as_bytes());
     }
 }
 
 /// Returns the lines of INFO's section `replication`.
-pub(crate) fn info_lines(view: Option<&View>) -> Vec<String> {
+pub(crate) fn info_lines(view: Option<&View>, status: &ReplicasStatus) -> Vec<String> {
     let mut lines = vec![format!("role:{}", role(view))];
     if let Some(view) = view.filter(|view| !view.is_leader()) {
         let (host, port) = leader_address(view);
@@ -72,20 +100,16 @@ pub(crate) fn info_lines(view: Option<&View>) -> Vec<String> {
             "replica_announced:1".to_owned(),
         ]);
     }
-    let followers: Vec<_> = view.into_iter().flat_map(connected_followers).collect();
-    lines.push(format!("connected_slaves:{}", followers.len()));
-    for (number, MemberView { endpoint, index, snapshot_bytes, .. }) in followers.into_iter().enumerate() {
-        let state = if snapshot_bytes.is_some() { "send_bulk" } else { "online" };
-        // In Redis, `lag` is the age of the replica's last message in seconds. This server closes links that fall silent, so it always
-        // reports 0.
-        lines.push(format!(
-            "slave{number}:ip={},port={},state={state},offset={index},lag=0",
-            endpoint.host, endpoint.port
-        ));
-    }
+    let replicas = followers_and_replicas(view, status);
+    lines.push(format!("connected_slaves:{}", replicas.len()));
+    lines.extend(
+        replicas.iter().enumerate().map(|(number, replica)| format!("slave{number}:{}", replica.describe())),
+    );
     lines.push("master_failover_state:no-failover".to_owned());
-    lines.extend(view.map(|view| format!("master_replid:{}", run_id(view.cluster))));
-    lines.push(format!("master_repl_offset:{}", view.map_or(0, |view| view.committed)));
+    let id = status.stream.as_ref().map(|stream| stream.id.clone()).or(view.map(|view| run_id(view.cluster)));
+    lines.extend(id.map(|id| format!("master_replid:{id}")));
+    lines.push(format!("master_repl_offset:{}", own_offset(view, status)));
+    lines.extend(status.stream.iter().flat_map(StreamStatus::backlog_lines));
     if let Some(View { node, term, elections, .. }) = view {
         lines.extend([
             format!("raft_node:{node}"),

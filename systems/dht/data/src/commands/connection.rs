@@ -4,7 +4,7 @@ use crate::acl::user::WORD_MAX;
 use crate::commands::args::Args;
 use crate::commands::row::*;
 use crate::commands::server_command::{
-    ClientCommand, ClientFilter, Credentials, Hello, Query, ReplyMode, ServerCommand,
+    ClientCommand, ClientFilter, ClientKind, Credentials, Hello, Query, ReplyMode, ServerCommand,
 };
 use crate::commands::tracking::{self, TrackingCommand};
 use crate::protocol::errors::{Error, Result, shown};
@@ -143,15 +143,16 @@ fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Query(Query::ListClients(filter)))
 }
 
-/// Restricts a filter to the client type given in `word`. No client of this server is a master or a replica.
+/// Restricts a filter to the client type given in `word`.
 fn with_type(filter: ClientFilter, word: &[u8]) -> Result<ClientFilter> {
-    let is_subscriber = match &word.to_ascii_lowercase()[..] {
-        b"normal" => Some(false),
-        b"pubsub" => Some(true),
-        b"master" | b"replica" | b"slave" => None,
+    let kind = match &word.to_ascii_lowercase()[..] {
+        b"normal" => ClientKind::Normal,
+        b"pubsub" => ClientKind::Subscriber,
+        b"replica" | b"slave" => ClientKind::Replica,
+        b"master" => ClientKind::Master,
         _ => return Err(format!("ERR Unknown client type '{}'", shown(word)).into()),
     };
-    Ok(ClientFilter { is_none: is_subscriber.is_none(), is_subscriber, ..filter })
+    Ok(ClientFilter { kind: Some(kind), ..filter })
 }
 
 /// CLIENT KILL address, or CLIENT KILL [ID number] [TYPE type] [USER name] [ADDR address] [LADDR address] [MAXAGE seconds] [SKIPME YES|NO].

@@ -97,6 +97,7 @@ fn classify_server_command(command: &Command, words: &[&[u8]], preferences: Pref
         "config|set" if in_config_set(&words[2..]).is_some() => (Need::Lease, Change::None),
         "replicaof" | "slaveof" | "replication|promote" => (Need::Lease, Change::None),
         "sync" => (Need::RecentData, Change::None),
+        "psync" if words.len() == 3 => (Need::RecentData, Change::None),
         "multi" => (Need::Leader, Change::Multi),
         "exec" => (Need::Lease, Change::EndOfMulti),
         "discard" => (Need::AnyNode, Change::EndOfMulti),

@@ -2,7 +2,6 @@
 
 use crate::commands::args::Args;
 use crate::commands::server_command::{RoleChange, ServerCommand};
-use crate::commands::server_replication::NO_REPLICAS;
 use crate::config::replica_of::Primary;
 use crate::protocol::errors::Result;
 
@@ -14,15 +13,6 @@ pub(super) fn replicaof(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let port = args.integer(2).ok().and_then(|port| port.try_into().ok()).filter(|port| *port != 0);
     let primary = Primary::new(&String::from_utf8_lossy(args.at(1)), port.ok_or("ERR Invalid master port")?);
     Ok(ServerCommand::ChangeRole(RoleChange::Follow(primary.ok_or("ERR Invalid master host")?)))
-}
-
-/// `PSYNC id offset FAILOVER`, which a primary sends at the end of its FAILOVER. Any other PSYNC is refused.
-pub(super) fn psync(args: Args<'_>) -> Result<ServerCommand<'_>> {
-    if !args.is(3, "FAILOVER") {
-        return Err(NO_REPLICAS);
-    }
-    let next_offset = args.integer(2)? as u64;
-    Ok(ServerCommand::ChangeRole(RoleChange::TakeOver { id: args.at(1).into(), next_offset }))
 }
 
 /// Parses the arguments of a CONFIG SET that sets the parameter `replicaof`. Returns `None` for any other CONFIG SET.

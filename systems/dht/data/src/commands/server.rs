@@ -2,12 +2,12 @@
 
 use crate::commands::args::Args;
 use crate::commands::keys::{INSPECTS_SECOND, describe_entry};
-use crate::commands::replicaof::{psync, replicaof};
+use crate::commands::replicaof::replicaof;
 use crate::commands::row::*;
 use crate::commands::server_command::{
     ClusterChange, FixedReply, InfoSections, LatencyQuery, Query, RoleChange, ServerCommand, SnapshotRequest,
 };
-use crate::commands::server_replication::{replconf, wait, waitaof};
+use crate::commands::server_replication::{psync, replconf, wait, waitaof};
 use crate::commands::settings;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result, shown};
@@ -65,8 +65,8 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     container("module", "Inspects modules."),
     on_server("module|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("module")), HELP),
     on_server("module|list", 2, ADMIN | NOSCRIPT, |_| fixed(FixedReply::EmptyArray), "Returns an empty list."),
-    on_server("psync", -3, SNAPSHOT | NO_MULTI, psync, "Is refused, except as the last step of the primary's FAILOVER."),
-    on_server("replconf", -1, OPERATOR | ALLOW_BUSY, replconf, "Sets the options of SYNC."),
+    on_server("psync", -3, SNAPSHOT | NO_MULTI, psync, "Makes the client a replica of this server."),
+    on_server("replconf", -1, OPERATOR | ALLOW_BUSY, replconf, "Sets the options of SYNC and PSYNC, or acknowledges an offset."),
     on_server("replicaof", 3, SNAPSHOT | STALE, replicaof, "Follows a Redis or Valkey server, or with NO ONE stops following it."),
     container("replication", "Administers a replicated cluster."),
     on_server("replication|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("replication")), HELP),
@@ -94,7 +94,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_stores("store-settings", -3, CHANGES_SETTINGS | INTERNAL, Reach::Node, settings::store, ""),
     on_server("sync", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Sync), "Sends an RDB file of all keys, as for redis-cli --rdb."),
     on_server("time", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::Time), "Returns the time of the server."),
-    on_server("wait", 3, BLOCKING, wait, "Waits until followers have the client's writes on disk.").in_categories(CONNECTION).in_group("generic"),
+    on_server("wait", 3, BLOCKING, wait, "Waits until followers and replicas have the client's writes.").in_categories(CONNECTION).in_group("generic"),
     on_server("waitaof", 4, BLOCKING, waitaof, "Waits until the client's writes are durable.")
         .in_categories(CONNECTION).in_group("generic"),
 ]};

@@ -68,8 +68,12 @@ pub enum ServerCommand<'r> {
     LastSave,
     Snapshot(SnapshotRequest),
     /// REPLCONF.
-    ConfigureSync(SyncOptions),
+    ConfigureSync(Box<SyncOptions>),
+    /// REPLCONF ACK.
+    Acknowledge(Acknowledged),
     Sync,
+    /// PSYNC, with the replication ID and the offset of the first byte that the replica lacks.
+    Psync(&'r [u8], i64),
     Shutdown {
         /// `Some(true)` for SAVE and `Some(false)` for NOSAVE. With `None`, the durability mode determines whether a snapshot is written.
         saves: Option<bool>,
@@ -248,8 +252,8 @@ pub enum SnapshotRequest {
     Shutdown,
 }
 
-/// The options of REPLCONF that affect SYNC.
-#[derive(Clone, Copy, Debug, Default)]
+/// The options of REPLCONF that affect SYNC and PSYNC.
+#[derive(Clone, Debug, Default)]
 pub struct SyncOptions {
     /// `capa eof`: the client can read a file whose length is not announced.
     pub accepts_end_mark: bool,
@@ -259,6 +263,15 @@ pub struct SyncOptions {
     pub is_file_only: Option<bool>,
     /// `rdb-filter-only`: the client wants only the function libraries, and no keys.
     pub omits_keys: bool,
+    /// `ip-address` and `listening-port`: the address at which a replica serves its clients.
+    pub host: Option<String>,
+    pub port: Option<u16>,
+    /// `version`: the major version of a Valkey. Redis does not send this option.
+    pub valkey_version: Option<u32>,
+    /// `capa rdb-channel-repl`, which Redis sends from version 8 on.
+    pub is_redis_8: bool,
+    /// `capa dht-ID`: the replica is a dht. The number is the ID of its cluster, or 0.
+    pub dht_cluster: Option<u64>,
 }
 
 impl SyncOptions {
@@ -268,7 +281,19 @@ impl SyncOptions {
         self.is_file_only = later.is_file_only.or(self.is_file_only);
         self.accepts_one_shard |= later.accepts_one_shard;
         self.omits_keys |= later.omits_keys;
+        self.host = later.host.or(self.host.take());
+        self.port = later.port.or(self.port);
+        self.valkey_version = later.valkey_version.or(self.valkey_version);
+        self.is_redis_8 |= later.is_redis_8;
+        self.dht_cluster = later.dht_cluster.or(self.dht_cluster);
     }
+}
+
+/// The offsets of the replication stream that a replica has applied, and that it has synced to its disk.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Acknowledged {
+    pub applied: u64,
+    pub synced: u64,
 }
 
 /// A command that is sent to every core. Each core replies with its own part of the result.
@@ -406,13 +431,19 @@ impl InfoSections {
     }
 }
 
+/// The types of CLIENT LIST and CLIENT KILL. No client of this server is a `Master`.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientKind {
+    Normal,
+    Subscriber,
+    Replica,
+    Master,
+}
+
 /// Selects the clients that meet all the given conditions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFilter {
-    /// The filter matches no client, because it asks for the type MASTER or REPLICA, and this server has no such clients.
-    pub is_none: bool,
-    /// `Some(true)` for the type PUBSUB, and `Some(false)` for the type NORMAL.
-    pub is_subscriber: Option<bool>,
+    pub kind: Option<ClientKind>,
     pub ids: Option<Vec<u64>>,
     pub address: Option<String>,
     pub listener: Option<String>,

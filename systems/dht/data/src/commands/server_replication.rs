@@ -1,14 +1,13 @@
-//! Parses the replication commands. A Redis server cannot be a replica of this server, so SYNC serves only clients that want an RDB file,
-//! such as `redis-cli --rdb`.
+//! Parses the commands that replicas send to their primary, and the commands that wait for replicas.
 
 use crate::commands::args::Args;
-use crate::commands::server_command::{Acknowledgements, ServerCommand, SyncOptions};
+use crate::commands::server_command::{
+    Acknowledged, Acknowledgements, RoleChange, ServerCommand, SyncOptions,
+};
 use crate::protocol::errors::{Error, Result, shown};
 
-/// The error for a client that acts as a replica, and so expects a stream of writes after the RDB file.
-pub const NO_REPLICAS: Error = Error::new(
-    "ERR a Redis replica cannot follow this server: SYNC only sends a file, after REPLCONF capa eof rdb-only 1, as in redis-cli --rdb",
-);
+/// The maximum length of the host that a replica announces.
+const HOST_MAX: usize = 255;
 
 /// `WAIT replicas timeout`.
 pub(super) fn wait(args: Args<'_>) -> Result<ServerCommand<'_>> {
@@ -33,10 +32,15 @@ pub(super) fn replconf(args: Args<'_>) -> Result<ServerCommand<'_>> {
         return Err(Error::SYNTAX);
     }
     let mut options = SyncOptions::default();
+    let text = |index| str::from_utf8(args.at(index)).unwrap_or_default();
     for name in (1..args.len()).step_by(2) {
         let value = name + 1;
         match args.at(name).to_ascii_lowercase().as_slice() {
             b"capa" if args.is(value, "ONE-SHARD") => options.accepts_one_shard = true,
+            b"capa" if args.is(value, "RDB-CHANNEL-REPL") => options.is_redis_8 = true,
+            b"capa" if let Some(id) = text(value).strip_prefix("dht-") => {
+                options.dht_cluster = id.parse().ok()
+            }
             b"capa" => options.accepts_end_mark |= args.is(value, "EOF"),
             b"rdb-only" => match args.integer(value)? {
                 flag @ (0 | 1) => options.is_file_only = Some(flag == 1),
@@ -50,12 +54,41 @@ pub(super) fn replconf(args: Args<'_>) -> Result<ServerCommand<'_>> {
                 }
                 options.omits_keys = true;
             }
-            b"listening-port" => _ = args.integer(value)?,
-            b"ip-address" => {}
+            b"listening-port" => options.port = args.integer(value)?.try_into().ok(),
+            b"ip-address" => {
+                let is_valid = |byte: &u8| byte.is_ascii_graphic() && *byte != b',';
+                if args.at(value).len() > HOST_MAX || !args.at(value).iter().all(is_valid) {
+                    return Err("ERR REPLCONF ip-address must be a host name or an IP address".into());
+                }
+                options.host = Some(text(value).to_owned());
+            }
+            b"version" => {
+                let major = text(value).split('.').next().and_then(|major| major.parse().ok());
+                options.valkey_version = Some(major.ok_or("ERR Unrecognized version format")?);
+            }
+            // Every snapshot is uncompressed, and a replica may ignore its checksum.
+            b"rdb-no-compress" | b"rdb-no-checksum" => {}
             // A replica sends these only during replication, and expects no reply.
-            b"ack" | b"getack" => return Ok(ServerCommand::NoReply),
+            b"ack" => {
+                let offset = |index| text(index).parse().unwrap_or(0);
+                let synced = if args.is(value + 1, "FACK") { offset(value + 2) } else { 0 };
+                return Ok(ServerCommand::Acknowledge(Acknowledged { applied: offset(value), synced }));
+            }
+            b"getack" => return Ok(ServerCommand::NoReply),
             _ => return Err(format!("ERR Unrecognized REPLCONF option: {}", shown(args.at(name))).into()),
         }
     }
-    Ok(ServerCommand::ConfigureSync(options))
+    Ok(ServerCommand::ConfigureSync(Box::new(options)))
+}
+
+/// `PSYNC id offset [FAILOVER]`. A primary adds the option at the end of its FAILOVER, to make this replica take its place.
+pub(super) fn psync(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let next_offset = args.integer(2)?;
+    Ok(match args.is(3, "FAILOVER") {
+        true => ServerCommand::ChangeRole(RoleChange::TakeOver {
+            id: args.at(1).into(),
+            next_offset: next_offset as u64,
+        }),
+        false => ServerCommand::Psync(args.at(1), next_offset),
+    })
 }

@@ -30,6 +30,11 @@ impl HarmlessSettings {
         self.value_at(find_harmless(name)?)
     }
 
+    /// Returns the value of one of the [`REPLICATION`](wire::redis_settings::REPLICATION) settings.
+    pub fn number(&self, name: &str) -> u64 {
+        self.get(name).and_then(|value| value.parse().ok()).expect("the setting is a number with a default")
+    }
+
     /// Returns the settings that have a value or a default, under their current names.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         HARMLESS.iter().enumerate().filter_map(|(index, (name, ..))| Some((*name, self.value_at(index)?)))

@@ -30,6 +30,8 @@ pub struct ExportId {
 
 impl ExportId {
     const DUMP_BIT: u64 = 1 << 63;
+    const REPLICA_BIT: u64 = 1 << 62;
+    const VALKEY_BIT: u64 = 1 << 61;
 
     /// Returns the ID of an export that the server writes to its own disk.
     pub fn of_dump(home: CoreId, number: u64) -> Self {
@@ -38,6 +40,20 @@ impl ExportId {
 
     pub fn is_dump(self) -> bool {
         self.number & Self::DUMP_BIT != 0
+    }
+
+    /// Returns the ID of the snapshot for a replica.
+    pub fn of_replica(home: CoreId, number: u64, is_for_valkey: bool) -> Self {
+        Self { home, number: number | Self::REPLICA_BIT | if is_for_valkey { Self::VALKEY_BIT } else { 0 } }
+    }
+
+    pub fn is_for_replica(self) -> bool {
+        self.number & Self::REPLICA_BIT != 0
+    }
+
+    /// Whether the keys are encoded in Valkey's dialect.
+    pub fn is_for_valkey(self) -> bool {
+        self.number & Self::VALKEY_BIT != 0
     }
 }
 

@@ -1,5 +1,12 @@
 //! The type codes, opcodes and checksum of the RDB format.
 
+/// Redis and Valkey share the format up to version 11. After that, they assign different meanings to the same numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    Redis,
+    Valkey,
+}
+
 /// The first byte of a value. Redis and Valkey agree on the types up to [`STREAM_3`](value_type::STREAM_3).
 pub(crate) mod value_type {
     pub(crate) const STRING: u8 = 0;

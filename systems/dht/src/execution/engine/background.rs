@@ -104,12 +104,11 @@ impl Engine {
             config,
             settings: &self.settings.current().replica_of,
             journal: &self.data.journal,
-            is_replicated: self.role.is_replicated(),
+            cluster: self.role.optional_view().map_or(0, |view| view.cluster),
             has_other_shards: self.role.topology().is_some_and(|topology| topology.has_several_shards()),
         };
         let raft = self.role.replicated_mut();
         let batch = self.following.advance(&node, log_batch, self.log.state, raft, is_running, cx);
-        self.following.announce_primary(&mut self.outbox);
         if let Some(batch) = batch {
             self.collect_stores(Purpose::PrimaryBatch(batch));
         }

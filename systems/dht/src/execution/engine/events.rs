@@ -62,6 +62,7 @@ impl Engine {
             | Shipment::Tracking(_)
             | Shipment::Topology(_)
             | Shipment::Export(..)
+            | Shipment::AwaitReplicas(_)
             | Shipment::DumpRequest(_)
             | Shipment::Dump(_)
             | Shipment::Blocked(..)

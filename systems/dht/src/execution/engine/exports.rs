@@ -34,6 +34,16 @@ impl Engine {
         }
     }
 
+    /// Whether the feed has readers, and so the node may have replicas. Every core knows this.
+    pub(crate) fn is_followed(&self) -> bool {
+        self.data.journal.is_followed
+    }
+
+    /// On core 0, whether there may be writes that the readers of the feed have not been given yet.
+    pub(crate) fn has_uncommitted_writes(&self) -> bool {
+        self.feed.has_uncommitted_records() || self.data.journal.bytes() > 0 || self.long_script.is_running()
+    }
+
     fn announce_feed(&mut self, has_readers: bool) {
         self.data.journal.is_followed = has_readers;
         self.outbox.ship_to_others(|| Shipment::Followed(has_readers));

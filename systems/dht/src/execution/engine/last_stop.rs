@@ -88,7 +88,7 @@ impl Engine {
     }
 
     /// Sends a shipment to core 0, which then has the effects of all earlier commands, and of no later command.
-    fn ship_after_effects(&mut self, shipment: Shipment) {
+    pub(crate) fn ship_after_effects(&mut self, shipment: Shipment) {
         self.log.send_effects(&mut self.data.journal, &mut self.outbox);
         self.outbox.ship(SEQUENCER, shipment);
     }

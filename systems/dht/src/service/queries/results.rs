@@ -126,7 +126,11 @@ impl Results {
                 let view = view.map(|view| view.for_client(self.server.is_tls));
                 let replicaof = self.cores.iter().find_map(|stats| stats.replicaof.as_ref());
                 if !replicaof.is_some_and(|status| status.write_role(&mut reply.resp())) {
-                    replication::write_role(view.as_deref(), &mut reply.resp());
+                    replication::write_role(
+                        view.as_deref(),
+                        &replication::replicas_of(&self.cores),
+                        &mut reply.resp(),
+                    );
                 }
             }
             Query::KeySurvey | Query::FindClient(_) | Query::CountKeys(_) | Query::CountBytes(_) => {

@@ -322,7 +322,9 @@ impl Gateway<'_> {
                 self.clients.reply(session, |reply| reply.ok());
             }
             // The command has arrived through a pipe, but the client intends it for the follower that it is connected to.
-            "shutdown" | "sync" | "replication|recover" if session.peer.origin != Origin::Direct => {
+            "shutdown" | "sync" | "psync" | "replication|recover"
+                if session.peer.origin != Origin::Direct =>
+            {
                 refuse(session, WRONG_NODE, self.clients, self.engine)
             }
             _ => return false,

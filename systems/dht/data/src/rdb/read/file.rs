@@ -1,9 +1,10 @@
 //! Reads an RDB file, one record at a time. The caller supplies the bytes, so only the current record must be in memory.
 
-use super::input::{Dialect, Input, ReadError, Result, ensure, invalid};
+use super::input::{Input, ReadError, Result, ensure, invalid};
 use super::pieces::{Piece, PieceLimit};
 use super::types::ValueReader;
 use super::value::Decoded;
+use crate::rdb::Dialect;
 use crate::rdb::format::crc64;
 use crate::rdb::format::opcode::*;
 use std::borrow::Cow;

@@ -1,8 +1,9 @@
 //! Writes the framing of an RDB file: the header, the opcodes that select a database, and the checksum.
 
 use crate::config::REDIS_VERSION;
+use crate::keyspace::effect::translation::Requirement;
 use crate::keyspace::store::Store;
-use crate::rdb::format::{crc64, crc64_zeros, opcode};
+use crate::rdb::format::{Dialect, crc64, crc64_zeros, opcode};
 use crate::rdb::write::compression::Patch;
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
@@ -14,6 +15,8 @@ pub(super) const STREAM_VERSION: u16 = 10;
 pub(super) const FIELD_EXPIRY_VERSION: u16 = 12;
 /// The RDB version of Redis 8.6, which is the first to have idempotent producers.
 pub(super) const PRODUCERS_VERSION: u16 = 13;
+/// The RDB version of Valkey 9, which is the first to have fields that expire.
+const VALKEY_VERSION: u16 = 80;
 
 /// Returns the oldest RDB version that can hold the keys of these stores.
 pub fn version_for<'a>(stores: impl IntoIterator<Item = &'a Store>) -> u16 {
@@ -23,6 +26,25 @@ pub fn version_for<'a>(stores: impl IntoIterator<Item = &'a Store>) -> u16 {
         (false, false) => STREAM_VERSION,
     };
     stores.into_iter().map(version_of).fold(STREAM_VERSION, u16::max)
+}
+
+/// Returns the server that a result of [`version_for`] needs.
+pub fn requirement_of(version: u16) -> Requirement {
+    match version {
+        PRODUCERS_VERSION => Requirement::Producers,
+        FIELD_EXPIRY_VERSION => Requirement::FieldExpiry,
+        _ => Requirement::Redis7,
+    }
+}
+
+/// Returns the RDB version that only servers which meet a requirement can load.
+pub fn version_of(requirement: Requirement, dialect: Dialect) -> u16 {
+    match (requirement, dialect) {
+        (Requirement::Redis7, _) => STREAM_VERSION,
+        (_, Dialect::Valkey) => VALKEY_VERSION,
+        (Requirement::FieldExpiry, Dialect::Redis) => FIELD_EXPIRY_VERSION,
+        (Requirement::Producers, Dialect::Redis) => PRODUCERS_VERSION,
+    }
 }
 
 /// If Redis 7.0 and Valkey cannot load this version, returns which servers can, and which data need it.
@@ -56,7 +78,8 @@ impl FileWriter {
 
     /// Returns the first bytes of the file, which end with the [encoded](super::encode_libraries) `libraries`.
     pub fn begin(&mut self, version: u16, libraries: &[u8], now: WallTime) -> Vec<u8> {
-        let mut header = format!("REDIS{version:04}").into_bytes();
+        let name = if version == VALKEY_VERSION { "VALKEY" } else { "REDIS0" };
+        let mut header = format!("{name}{version:03}").into_bytes();
         write_at_once(&mut header, async |encoder| {
             let second = (now.millis() / 1000).to_string();
             let fields = [("redis-ver", REDIS_VERSION), ("ctime", &second)];
