@@ -145,7 +145,8 @@ def test_a_disk_that_turns_read_only_refuses_writes_for_good_and_reads_go_on(dur
 
 
 def test_a_frozen_disk_is_reported_and_delays_only_writes():
-    with loop_disk(64) as (place, _), Server("--data", place / "data", "--log-segment", "1mb") as server:
+    options = ["--durability", "batch", "--log-segment", "1mb"]
+    with loop_disk(64) as (place, _), Server("--data", place / "data", *options) as server:
         reader, writer = redis.Redis(*server.resp), Wire(server.resp)
         # A core creates its files itself, so it would block if it still had to prepare the spare segment.
         until(lambda: sum(file.stat().st_size for file in place.rglob("core-0-*.log")) == 2 << 20, "the spare segment")

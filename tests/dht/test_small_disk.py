@@ -52,7 +52,7 @@ def test_a_log_whose_syncs_no_reply_awaits_reserves_its_space_without_writing_it
         command("mount", "-o", "remount,noinit_itable", str(place))
         statistics = Path("/sys/block", Path(device).name, "stat")
         before = int(statistics.read_text().split()[6])
-        with Server("--data", place / "data") as server, redis.Redis(*server.resp) as client:
+        with Server("--data", place / "data", "--durability", "batch") as server, redis.Redis(*server.resp) as client:
             overwrite(client, 10, 10)
             until(lambda: shutil.disk_usage(place).used >= 64 << 20, "two segments")
         sectors = int(statistics.read_text().split()[6]) - before

@@ -40,7 +40,7 @@ use cli::network::ports::{Guard, Ports};
 use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
 use cli::security::auth;
-use dht::{Announce, Config, Dht, Durability, Hooks, Limits, Network, Settings, Spread};
+use dht::{Announce, Config, Dht, Hooks, Limits, Network, Settings, Spread};
 use exchange::import::redis_files::yes_or_no;
 use limits::LimitOptions;
 use listeners::PortOptions;
@@ -185,30 +185,6 @@ impl Serve {
         self.cluster_enabled.unwrap_or(default) && self.ports.has_tcp()
     }
 
-    /// Returns the durability that the options demand, if any. A replicated node always uses `sync`.
-    ///
-    /// # Errors
-    /// Status 2 if `--durability` contradicts `--key-file`.
-    fn durability(&self) -> Result<Option<Durability>, ExitError> {
-        const WHY: &str = "a replicated node syncs every write to disk";
-        match self.limits.durability {
-            chosen if !self.replication.is_enabled() => return Ok(chosen),
-            None | Some(Durability::Sync) => {}
-            // For a redis.conf, this is only a warning. Nearly every such file has `appendfsync everysec`, and a stronger
-            // guarantee breaks nothing.
-            Some(_) if self.redis.redis_files.is_some() => {
-                logs::say(
-                    Level::Warn,
-                    &format!("{WHY}, as with `appendfsync always`, so the weaker setting is ignored"),
-                );
-            }
-            Some(weaker) => {
-                return Err(ExitError::misuse(format!("{WHY}: leave out --durability {}", weaker.name())));
-            }
-        }
-        Ok(Some(Durability::Sync))
-    }
-
     /// Returns the place at which clients find the server, or `None` if it picks a free port.
     fn endpoint<'a>(&'a self, this: Option<&'a This>) -> Option<Endpoint<'a>> {
         match (self.ports.requested_port(), this) {
@@ -269,10 +245,11 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     if args.ports.has_tcp() {
         ports.check("--listen", common.main_address(), guard)?;
     }
+    let mut durability = args.limits.durability;
     if args.replication.is_enabled() {
         args.check_replicated()?;
+        durability = Some(storage::replicated_durability(durability, args.redis.files())?);
     }
-    let durability = args.durability()?;
     let key = args.replication.key()?;
     let own_addresses: Vec<_> = common.addresses().iter().collect();
     let this = args.cluster.find(&own_addresses, args.ports.frame_port, args.ports.given_port())?;

@@ -108,6 +108,32 @@ impl Storage {
     }
 }
 
+/// Returns the durability of a replicated node, which is always `sync`.
+///
+/// # Errors
+/// Status 2 if `--durability` asks for less.
+pub(super) fn replicated_durability(
+    chosen: Option<Durability>,
+    settings: FileSettings<'_>,
+) -> Result<Durability, ExitError> {
+    const WHY: &str = "a replicated node syncs every write to disk";
+    match chosen {
+        None | Some(Durability::Sync) => {}
+        // For a redis.conf, this is only a warning. Nearly every such file has `appendfsync everysec`, and a stronger guarantee breaks
+        // nothing.
+        Some(_) if settings.redis.is_some() => {
+            logs::say(
+                Level::Warn,
+                &format!("{WHY}, as with `appendfsync always`, so the weaker setting is ignored"),
+            );
+        }
+        Some(weaker) => {
+            return Err(ExitError::misuse(format!("{WHY}: leave out --durability {}", weaker.name())));
+        }
+    }
+    Ok(Durability::Sync)
+}
+
 fn default_directory(
     common: &Common,
     settings: FileSettings<'_>,

@@ -45,7 +45,9 @@ fn values_of_mixed_sizes_waste_little_memory() {
 #[test]
 fn the_log_and_snapshots_need_little_memory() {
     let directory = format!("{}/memory-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    let growth = growth_mib(Command::new(PROGRAM).args(["serve", "--data", &directory]));
+    // With `batch`, the writes run ahead of the disk, so the log's queue grows.
+    let options = ["serve", "--data", &directory, "--durability", "batch"];
+    let growth = growth_mib(Command::new(PROGRAM).args(options));
     std::fs::remove_dir_all(directory).expect("the server has created the directory");
     assert!(growth < 135, "{growth} MiB");
 }

@@ -108,7 +108,8 @@ fn with_large_data(mut test: impl FnMut(&Path) -> Option<()>) {
 fn check_open_server(data: &Path) -> Option<()> {
     let sockets = scratch();
     let socket = sockets.path().join("socket");
-    let mut starting = Starting::new(data, &["--unixsocket", socket.to_str().expect("the text is UTF-8")])?;
+    let options = ["--cluster-enabled", "yes", "--unixsocket", socket.to_str().expect("the text is UTF-8")];
+    let mut starting = Starting::new(data, &options)?;
     let mut plain: Vec<_> = (0..starting.addresses.len()).map(|index| starting.connect(index)).collect();
     let mut unix = BufReader::new(UnixStream::connect(&socket).expect("no connection is refused"));
     let mut stateful = [(); 3].map(|()| starting.connect(0));
