@@ -222,7 +222,7 @@ impl Engine {
 
     /// Sends everything that is queued for `core`, and then `message`. It must be called between commands.
     pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
-        // Core 0 must not get a transaction's keys or a pipeline in an earlier parcel than the effects, or it could log a later write first.
+        // Core 0 must not get borrowed keys or a run in an earlier parcel than the effects, or it could log a later write first.
         if core == SEQUENCER && self.outbox.has_dependent_work_for(core) {
             self.log.send_effects(&mut self.data.journal, &mut self.outbox);
         }
