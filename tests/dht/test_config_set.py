@@ -64,7 +64,8 @@ def observations(address):
 def test_replies_equal_those_of_redis():
     with Redis() as redis, Server() as dht:
         assert list(observations(dht.resp)) == list(observations(redis.resp))
-        assert all(f"{WARNING}{name.lower()}\n" in dht.log() for name in ORDINARY)
+        warned = {name for name in ORDINARY if f"{WARNING}{name.lower()}\n" in dht.log()}
+        assert set(ORDINARY) - warned == {"auto-aof-rewrite-min-size", "repl-backlog-size"}
 
 
 def test_the_defaults_are_those_of_redis_and_can_be_set():

@@ -96,6 +96,7 @@ def test_a_cut_link_continues_only_within_the_backlog():
             await_same_offset(redis.resp, dht.resp)
             check_same(dht.resp, redis.resp, f"{megabytes} MB")
             assert syncs(dht.resp) == expected
+        assert "repl-backlog-size" not in dht.log()
 
 
 def test_an_idle_link_has_pings_and_a_silent_replica_is_closed():

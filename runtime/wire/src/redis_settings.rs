@@ -28,7 +28,7 @@ const LARGE_COUNT: Syntax = Integer(0, LONG);
 /// The name, the syntax and the default of each setting that CONFIG SET accepts. A setting that Redis 7.0 does not list has no default,
 /// so CONFIG GET reports it only once it has been set.
 ///
-/// `loglevel`, `tcp-keepalive` and `aof-load-truncated` do take effect at start-up.
+/// `loglevel`, `tcp-keepalive` and `aof-load-truncated` do take effect at start-up, and those in [`REPLICATION`] at any time.
 #[rustfmt::skip]
 pub const HARMLESS: &[(&str, Syntax, Option<&str>)] = &[
     ("active-defrag-cycle-max", Integer(1, 99), Some("25")),
@@ -153,6 +153,10 @@ pub const HARMLESS: &[(&str, Syntax, Option<&str>)] = &[
     ("vset-force-single-threaded-execution", YesOrNo, None),
 ];
 
+/// The settings in [`HARMLESS`] that apply to the replicas of `dht`.
+pub const REPLICATION: [&str; 4] =
+    ["repl-backlog-size", "repl-backlog-ttl", "repl-ping-replica-period", "repl-timeout"];
+
 /// Settings that Redis cannot change while it runs either, or that only the configuration files of old versions have.
 const IMMUTABLE: &str = "
     always-show-logo aof-rewrite-cpulist appenddirname appendfilename bgsave-cpulist bio-cpulist cluster-config-file cluster-databases
@@ -184,6 +188,12 @@ fn current_name(name: &str) -> String {
 pub fn find_harmless(name: &str) -> Option<usize> {
     let name = current_name(name);
     HARMLESS.iter().position(|(known, ..)| *known == name)
+}
+
+/// Whether a setting is in [`REPLICATION`]. The name may be an old one, and in any case.
+#[must_use]
+pub fn is_for_replicas(name: &str) -> bool {
+    REPLICATION.contains(&&*current_name(name))
 }
 
 /// Whether a configuration may contain this setting although `dht` has no such option.

@@ -207,7 +207,7 @@ pub(super) fn options(
                 None => option(&name, &value),
             },
             REDIS_FILES => {}
-            _ if FILE_SETTINGS.contains(&&*name) => {}
+            _ if FILE_SETTINGS.contains(&&*name) || redis_settings::is_for_replicas(&name) => {}
             _ if redis_settings::is_listed(&name) => ignored.push(name),
             _ if is_redis_conf => match CRITICAL.iter().find(|known| is_misspelling(&name, known)) {
                 Some(known) => return Err(format!("there is no setting {name}; did you mean {known}?")),

@@ -256,6 +256,7 @@ pub fn without_effect(words: &[&[u8]]) -> impl Iterator<Item = String> {
     let names = words.iter().step_by(2).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase());
     names
         .filter(|name| name != REWRITE_PERCENTAGE && name != REWRITE_MIN_SIZE)
+        .filter(|name| !redis_settings::is_for_replicas(name))
         .filter(|name| find_harmless(name).is_some() || encoding_parameters::has_no_effect(name))
 }
 

@@ -17,7 +17,7 @@ const FAILURES_MAX: u32 = 2;
 /// A refusal ends after this time, because the replica may have been upgraded.
 const REFUSAL_TIME: Duration = Duration::from_secs(30);
 
-/// What the handshake reveals about a replica.
+/// The address and the abilities that a replica has announced in its handshake.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) host: String,
