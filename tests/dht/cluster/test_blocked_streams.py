@@ -26,8 +26,14 @@ def cluster():
         yield shards
 
 
-@pytest.mark.parametrize("last", ["$", "+"])
-@pytest.mark.parametrize("through, handover", [("follower", "transfer"), ("shard", "transfer"), ("follower", "stop")])
+@pytest.mark.parametrize(
+    "through, handover, last",
+    [
+        *((through, "transfer", last) for through in ("follower", "shard") for last in "$+"),
+        # This case must come last, because the node that it restarts is killed when the test ends.
+        ("follower", "stop", "$"),
+    ],
+)
 def test_entries_that_are_added_during_a_handover_are_read(cluster, through, handover, last):
     old = cluster.leader(MEMBERS)
     follower, new = sorted(set(MEMBERS) - {old})
