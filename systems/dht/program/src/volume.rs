@@ -151,8 +151,8 @@ fn review(replacement: Replacement<'_>) -> Result<Option<Record>, ExitError> {
     let is_member =
         config.is_cluster_member() || record.as_ref().is_some_and(|record| record.was_cluster_member);
     let copy = Marker::of_copy(log);
-    if copy.is_some() {
-        // New writes must not be acknowledged on top of a log that is only in the page cache.
+    if copy.is_some() || Marker::is_missing(log) {
+        // New writes must not be acknowledged on top of a copied log that is only in the page cache.
         durable::try_sync_all(log.files().chain(log.eras()));
     }
     let copy = copy.filter(|_| !is_member);

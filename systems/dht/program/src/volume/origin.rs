@@ -46,6 +46,11 @@ impl Marker {
         (!marker.identity.matches(&path.metadata().ok()?)).then_some(marker)
     }
 
+    /// Early releases wrote no marker, so their directories may be copies too.
+    pub(super) fn is_missing(log: OwnLog<'_>) -> bool {
+        !log.0.join(NAME).exists()
+    }
+
     pub(super) fn has_exited(&self) -> bool {
         self.files.is_some()
     }
