@@ -6,6 +6,7 @@
 
 pub mod apply;
 mod blocking;
+mod changed_keys;
 pub mod checksum;
 mod collections;
 pub mod common;
@@ -392,7 +393,7 @@ impl<'a> Keyspace<'a> {
 
     #[inline]
     fn find_stored(&mut self, key: Key<'_>) -> Option<Place> {
-        self.journal.observe(key.location.slot());
+        self.journal.observe(key.name);
         self.store(key).databases.table(key.database).place_of(key.location, key.name)
     }
 

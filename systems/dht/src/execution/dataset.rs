@@ -152,7 +152,7 @@ impl Dataset {
     pub(super) fn lend(&mut self, stop: &mut Stop, access: Access) {
         let bytes = self.stores.size().bytes;
         for loan in &mut stop.loans {
-            self.journal.observe(loan.slot);
+            self.journal.observe(&loan.key);
             let store = self.stores.of_slot_mut(loan.slot);
             if access == Access::Shared { store.lend_copy(loan, self.clock.now()) } else { store.lend(loan) }
         }
@@ -170,7 +170,7 @@ impl Dataset {
         for loan in &mut stop.loans {
             self.stores.of_slot_mut(loan.slot).accept(loan);
             if has_changed {
-                self.journal.add_barrier(Some(loan.slot));
+                self.journal.add_barrier(Some(&loan.key));
             }
         }
         self.lent_bytes -= stop.lent_bytes;

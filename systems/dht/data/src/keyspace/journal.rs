@@ -1,11 +1,12 @@
 //! Collects this core's effects until they are sent to the log, and tracks which effects are durable.
 //!
-//! Effects are sent to the log in numbered batches. With `sync` durability, the journal remembers the last batch that changed each slot. A
-//! reply therefore waits for the disk in only two cases: its command wrote data, or its command used a slot whose last write is not durable
+//! Effects are sent to the log in numbered batches. With `sync` durability, the journal remembers the last batch that changed each key. A
+//! reply therefore waits for the disk in only two cases: its command wrote data, or its command used a key whose last write is not durable
 //! yet. `write` durability works in the same way, but a batch counts as durable once it is in the page cache, before it is *synced*.
 
 use crate::config::Durability;
 use crate::config::keyspace_events::{Class, KeyspaceEvents};
+use crate::keyspace::changed_keys::ChangedKeys;
 use crate::keyspace::directory::TopicKind;
 use crate::keyspace::effect::buffers::EffectBuffers;
 use crate::keyspace::effect::{self, Effect};
@@ -69,10 +70,10 @@ pub struct Journal {
     durable: u64,
     /// The number of the last batch that survives a power cut.
     synced: u64,
-    /// With `sync` or `write` durability, this has a batch number for each slot. A command that uses the slot may reply only when that
-    /// batch is durable. With any other durability, the slice is empty.
-    batch_of_slot: Box<[u64]>,
-    /// Like an entry of `batch_of_slot`, but it applies to every slot. It is set by changes such as FLUSHALL.
+    /// With `sync` or `write` durability, a command that uses a key may reply only when the key's last change is durable. With any other
+    /// durability, this is `None`.
+    changed_keys: Option<ChangedKeys>,
+    /// Like an entry of `changed_keys`, but it applies to every key. It is set by changes such as FLUSHALL.
     batch_of_all: u64,
     /// The next batch must be sent even if it is empty.
     is_barrier: bool,
@@ -113,10 +114,9 @@ pub(super) struct Position {
 
 impl Journal {
     pub fn new(durability: Durability) -> Self {
-        let slots = if durability == Durability::Sync { Slot::COUNT } else { 0 };
         Self {
             is_logged: durability != Durability::Memory,
-            batch_of_slot: vec![0; slots].into(),
+            changed_keys: (durability == Durability::Sync).then(ChangedKeys::default),
             ..Self::default()
         }
     }
@@ -133,8 +133,8 @@ impl Journal {
 
     /// Makes replies wait for the log from now on.
     pub fn hold_replies(&mut self) {
-        if self.batch_of_slot.is_empty() {
-            self.batch_of_slot = vec![0; Slot::COUNT].into();
+        if !self.holds_replies() {
+            self.changed_keys = Some(ChangedKeys::default());
             if self.taken > 0 {
                 // The earlier batches will not be acknowledged, so a new batch must stand for them.
                 self.add_barrier(None);
@@ -142,36 +142,35 @@ impl Journal {
         }
     }
 
-    /// Notes that a command has used a slot, even if only to find a key absent.
+    /// Notes that a command has used a key, even if only to find it absent.
     #[inline]
-    pub fn observe(&mut self, slot: Slot) {
-        if let Some(batch) = self.batch_of_slot.get(slot.index()) {
-            self.must_wait |= (*batch).max(self.batch_of_all) > self.durable;
+    pub fn observe(&mut self, name: &[u8]) {
+        if let Some(changed) = self.changed_keys.as_ref().filter(|_| !self.must_wait) {
+            self.must_wait =
+                self.batch_of_all > self.durable || changed.may_have_changed_after(name, self.durable);
         }
     }
 
-    /// Notes that a command has looked up a function or a script. These belong to no slot, so their changes are tracked like FLUSHALL.
+    /// Notes that a command has looked up a function or a script. These are no keys, so their changes are tracked like FLUSHALL.
     #[inline]
     pub(super) fn observe_programs(&mut self) {
         self.must_wait |= self.batch_of_all > self.durable;
     }
 
-    /// Notes that a command has used all slots.
+    /// Notes that a command has used all keys.
     pub fn observe_all(&mut self) {
         self.must_wait |= self.holds_replies() && self.last_batch() > self.durable;
     }
 
-    /// Makes later replies that use `slot` wait for the effects that another core has already sent to the log. If `slot` is `None`, this
-    /// applies to all slots.
+    /// Makes later replies that use `key` wait for the effects that another core has already sent to the log. If `key` is `None`, this
+    /// applies to all keys.
     ///
     /// The next batch of this core follows those effects in the log, so it is enough to wait for that batch.
-    pub fn add_barrier(&mut self, slot: Option<Slot>) {
-        if self.batch_of_slot.is_empty() {
-            return;
-        }
+    pub fn add_barrier(&mut self, key: Option<&[u8]>) {
+        let Some(changed) = &mut self.changed_keys else { return };
         self.is_barrier = true;
-        match slot {
-            Some(slot) => self.batch_of_slot[slot.index()] = self.taken + 1,
+        match key {
+            Some(name) => changed.insert(name, self.taken + 1),
             None => self.batch_of_all = self.taken + 1,
         }
     }
@@ -192,8 +191,8 @@ impl Journal {
     /// Begins the effects on one key.
     #[inline]
     pub(super) fn begin_key(&mut self, database: u8, slot: Slot, name: &[u8]) {
-        if let Some(batch) = self.batch_of_slot.get_mut(slot.index()) {
-            *batch = self.taken + 1;
+        if let Some(changed) = &mut self.changed_keys {
+            changed.insert(name, self.taken + 1);
             self.must_wait = true;
         }
         if self.is_enabled() {
@@ -264,7 +263,7 @@ impl Journal {
 
     /// Whether replies and events wait for the log.
     pub fn holds_replies(&self) -> bool {
-        !self.batch_of_slot.is_empty()
+        self.changed_keys.is_some()
     }
 
     pub fn is_undoable(&self) -> bool {
@@ -282,8 +281,8 @@ impl Journal {
         self.effects.truncate(to.bytes);
         self.changes = to.changes;
         self.events.rewind(to.events);
-        // `batch_of_slot` may still refer to this batch, so the batch must be sent even if it is now empty.
-        self.is_barrier |= !self.batch_of_slot.is_empty();
+        // `changed_keys` may still refer to this batch, so the batch must be sent even if it is now empty.
+        self.is_barrier |= self.holds_replies();
     }
 
     /// Returns an empty journal for commands that another thread executes while it holds all stores.

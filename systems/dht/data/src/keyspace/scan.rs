@@ -113,12 +113,12 @@ impl Keyspace<'_> {
                 random.below(tables().map(|table| table.len() as u64).sum::<u64>().max(1)) as usize;
             let table =
                 tables().find(|table| index.checked_sub(table.len()).map(|rest| index = rest).is_none())?;
-            let (slot, entry) = table.sample(&mut random)?;
+            let (_, entry) = table.sample(&mut random)?;
             let name = entry.key.to_vec();
             if entry.expiry.is_none_or(|expiry| expiry > self.now)
                 || self.peek_for_read(self.key(&name)).is_some()
             {
-                self.journal.observe(slot);
+                self.journal.observe(&name);
                 return Some(name);
             }
         }
