@@ -316,8 +316,7 @@ def measure(arguments: argparse.Namespace) -> int:
     sections = tables, results.invalid_measurements(run), results.provenance(run)
     print(*filter(None, sections), f"Saved in {path}.", sep="\n")
     if not arguments.record and not instances(arguments) and not doubts(run):
-        _, comparisons = results.split_bounds(run)
-        published = os.path.relpath(ROOT / (f"{results.FOLDER}/result.json" if comparisons else results.BOUNDS_FILE))
+        published = os.path.relpath(ROOT / results.file_of(next(iter(run))))
         print(f"To compare it with the published run, use --compare {published} {path}")
     for message in [*doubts(run), *failures]:
         print(message)

@@ -13,14 +13,18 @@ from pathlib import Path
 from statistics import geometric_mean, median
 
 from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians, number
-from benchmarks.rows import NAMES, SUMMARY, dht_bounds
+from benchmarks.rows import NAMES, SUMMARY, dht_bounds, dht_durable
 from benchmarks.setups import tool_of
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
-# The bounds for many cores are not measured rates, so they are recorded apart from the other rows.
-BOUNDS_FILE = "bench-results/bounds.json"
 BOUNDS_PAGE = "docs/dht/many-cores.md"
+# The rows with these prefixes have a file and a page of their own. The bounds for many cores are not measured rates, and
+# durable writes depend on the disk.
+RECORDED_APART = {
+    dht_bounds.PREFIX: ("bench-results/bounds.json", BOUNDS_PAGE),
+    dht_durable.PREFIX: ("bench-results/durability.json", "docs/dht/persistence.md"),
+}
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
 END = "<!-- written by scripts/bench: end -->"
 COMMANDS = "Many commands of dht"
@@ -259,13 +263,18 @@ def refuse(objections: list[str]) -> None:
         raise Unusable(f"This run cannot be recorded, because {' and '.join(sorted(set(objections)))}.")
 
 
+def file_of(name: str) -> str:
+    """Returns the file in which a row is recorded, relative to the repository's root."""
+    files = (file for prefix, (file, _) in RECORDED_APART.items() if name.startswith(prefix))
+    return next(files, f"{FOLDER}/result.json")
+
+
 def record(run: Run, root: Path) -> None:
     """Publishes the rows of `run` and regenerates the documentation. Recorded rows that `run` lacks are kept."""
     refuse([objection for result in run.values() for objection in result.objections])
-    for part, path in zip(split_bounds(run), (root / BOUNDS_FILE, root / FOLDER / "result.json"), strict=True):
-        if part:
-            merged = (load(path) if path.exists() else {}) | part
-            save({name: merged[name] for name in NAMES if name in merged}, path)
+    for file in set(map(file_of, run)):
+        merged = (load(root / file) if (root / file).exists() else {}) | run
+        save({name: merged[name] for name in NAMES if name in merged and file_of(name) == file}, root / file)
     renew(root)
     print("Recorded in bench-results, the manual and README.md.")
 
@@ -330,9 +339,10 @@ def replace_block(path: Path, block: str) -> None:
 
 
 def renew(root: Path) -> None:
-    if (root / BOUNDS_FILE).exists():
-        bounds = load(root / BOUNDS_FILE)
-        replace_block(root / BOUNDS_PAGE, "\n".join([*tables(bounds), provenance(bounds)]))
+    for file, page in RECORDED_APART.values():
+        if (root / file).exists():
+            apart = load(root / file)
+            replace_block(root / page, "\n".join([*tables(apart), provenance(apart)]))
     run = load(root / FOLDER / "result.json")
     parts: dict[str, Run] = {}
     for name, result in run.items():

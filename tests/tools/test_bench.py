@@ -19,7 +19,7 @@ from support.programs import PROGRAMS, ROOT
 from support.waiting import until
 
 SECONDS_MAX = 300
-PAGES = ["README.md", "docs/benchmarks.md", results.BOUNDS_PAGE]
+PAGES = ["README.md", "docs/benchmarks.md", *(page for _, page in results.RECORDED_APART.values())]
 
 
 def bench(*words, status=0, command="bench"):

@@ -10,6 +10,7 @@ from benchmarks.rows import (
     dht_cluster,
     dht_command_costs,
     dht_commands,
+    dht_durable,
     faas,
     library,
     library_axum,
@@ -24,7 +25,7 @@ from benchmarks.setups import Setup, Tier, tool_of
 from benchmarks.tools import Unusable
 
 TOPICS = [
-    *(runtime, dht, dht_cluster, dht_commands, dht_command_costs, dht_bounds, balancer, balancer_site),
+    *(runtime, dht, dht_durable, dht_cluster, dht_commands, dht_command_costs, dht_bounds, balancer, balancer_site),
     *(faas, scheduler, waves, library, library_axum, library_bank, library_tasks, loadgen),
 ]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]

@@ -215,9 +215,6 @@ SETUPS = [
         Row("dht-appendonly-set", "SET, write before each reply", sets),
         Row("dht-appendonly-single", "SET, write before each reply, 1 connection", partial(sets, connections=1)),
     ]),
-    Setup("with a log", THREADED_STORES, partial(store, durability="sync"), [
-        Row("dht-sync-set", "SET, fsync before each reply", sets),
-    ]),
     Setup("with TLS", THREADED_STORES, partial(store, has_tls=True), tools="openssl", rows=[
         Row("dht-tls-get", "GET", partial(gets, has_tls=True)),
         Row("dht-tls-handshakes", "a new connection for each GET",
