@@ -178,6 +178,26 @@ def test_a_new_length_of_the_servers_own_file_is_no_restore(tmp_path, settings, 
     assert volume.ask("GET", "key") == b"new"
 
 
+@pytest.mark.parametrize("tail", [bytes(4096), b"*1\r\n$4\r\nPING\r\n"], ids=["zeros", "command"])
+def test_an_extended_dump_is_no_restore_even_with_a_new_time(tmp_path, tail):
+    volume, _ = with_backup(tmp_path)
+    volume.kill()
+    next_tick()
+    with volume.dump.open("ab") as dump:
+        dump.write(tail)
+    assert value(volume) == b"new"
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+def test_a_dump_whose_checksum_is_torn_off_is_no_restore(tmp_path, settings):
+    """In a file of Redis, a checksum of 0 means that there is none."""
+    volume, _ = with_backup(tmp_path, *settings)
+    intact = volume.kill().dump.read_bytes()
+    loaded_file(volume).write_bytes(intact[:-8] + bytes(8))
+    assert "does not match its checksum" in volume.refusal()
+    assert value(volume.remove("dump.rdb", "appendonlydir")) == b"new"
+
+
 def test_an_emptied_base_does_not_empty_the_server(tmp_path):
     volume, _ = with_backup(tmp_path, *APPENDONLY)
     loaded_file(volume.stop()).write_bytes(b"")

@@ -94,7 +94,7 @@ pub mod dumps {
         AppendOnlySizes, DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals,
     };
     pub use crate::log::marks::MarkReader;
-    pub use dht_data::rdb::write::file::DUMP_FIELD;
+    pub use dht_data::rdb::DUMP_FIELD;
 }
 
 /// The format of Redis's files.

@@ -1,5 +1,8 @@
 //! The type codes, opcodes and checksum of the RDB format.
 
+/// This auxiliary field distinguishes a dump that the server has written to its own disk from a download. Redis ignores it.
+pub const DUMP_FIELD: &str = "dht-dump";
+
 /// Redis and Valkey share the format up to version 11. After that, they assign different meanings to the same numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {

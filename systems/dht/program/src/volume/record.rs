@@ -131,6 +131,11 @@ impl Record {
         self.entry(Kind::of(file)).0.iter().any(|known| has_contents(file, known))
     }
 
+    /// Whether `file` is a known `dump.rdb` with further bytes behind it. No server writes such a file, so it is no backup.
+    pub(super) fn is_extended(&self, file: &RedisFile) -> bool {
+        file.is_snapshot() && self.knows(file) && !self.rdb.contains(&fingerprint_of(file))
+    }
+
     /// Whether the file at `path` is a part of the known append-only files.
     pub(super) fn knows_part(&self, path: &Path) -> bool {
         self.append_only.iter().flat_map(|parts| parts.split(SEPARATOR)).any(|part| begins_with(path, part))

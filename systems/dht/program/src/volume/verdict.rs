@@ -109,7 +109,8 @@ impl Situation<'_> {
     fn judge_by_stamps(self, file: &RedisFile) -> Verdict {
         let stamps = self.record.stamps(Kind::of(file));
         let is_after_log = |time_ns| !self.log.was_written_since(time_ns);
-        let is_rewritten = later_write(file, stamps).is_some_and(is_after_log);
+        let is_rewritten =
+            later_write(file, stamps).is_some_and(is_after_log) && !self.record.is_extended(file);
         if !is_replaced(file, stamps) {
             return if is_rewritten { Verdict::Restore } else { Verdict::Unchanged };
         }

@@ -5,8 +5,8 @@ use super::pieces::{Piece, PieceLimit};
 use super::types::ValueReader;
 use super::value::Decoded;
 use crate::rdb::Dialect;
-use crate::rdb::format::crc64;
 use crate::rdb::format::opcode::*;
+use crate::rdb::format::{DUMP_FIELD, crc64};
 use std::borrow::Cow;
 
 /// The first version whose files end with a checksum.
@@ -63,6 +63,8 @@ pub struct RdbReader {
     unfinished: Option<(Vec<u8>, ValueReader)>,
     /// The checksum of the records so far.
     checksum: u64,
+    /// Whether dht has written the file to its own disk. Such a file always has a checksum.
+    is_dump: bool,
     /// When a primary sends a snapshot to a replica, a stream of commands follows. This is the database in which that stream begins.
     pub stream_database: u64,
 }
@@ -159,7 +161,9 @@ impl RdbReader {
             IDLE_TIME => input.skip_lengths(1)?,
             FREQUENCY => _ = input.byte()?,
             AUX => {
-                if let (b"repl-stream-db", value) = (&*input.string()?, input.string()?) {
+                let (name, value) = (input.string()?, input.string()?);
+                self.is_dump |= *name == *DUMP_FIELD.as_bytes();
+                if *name == *b"repl-stream-db" {
                     self.stream_database = wire::resp::integer(&value).unwrap_or(0).max(0) as u64;
                 }
             }
@@ -169,10 +173,10 @@ impl RdbReader {
             FUNCTION => return input.string().map(RdbRecord::Library),
             SELECT => return input.length().map(RdbRecord::Select),
             END => {
-                // A server with `rdbchecksum no` writes 0.
+                // A Redis with `rdbchecksum no` writes 0. In a dump of dht, a 0 means that the end is torn.
                 let stored = if version < CHECKSUM_VERSION { 0 } else { u64::from_le_bytes(input.array()?) };
                 ensure(
-                    [0, crc64(self.checksum, &[END])].contains(&stored),
+                    stored == crc64(self.checksum, &[END]) || (stored == 0 && !self.is_dump),
                     "the data does not match its checksum",
                 )?;
                 return Ok(RdbRecord::End);

@@ -3,7 +3,7 @@
 use crate::config::REDIS_VERSION;
 use crate::keyspace::effect::translation::Requirement;
 use crate::keyspace::store::Store;
-use crate::rdb::format::{Dialect, crc64, crc64_zeros, opcode};
+use crate::rdb::format::{DUMP_FIELD, Dialect, crc64, crc64_zeros, opcode};
 use crate::rdb::write::compression::Patch;
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
@@ -59,9 +59,6 @@ pub fn newer_version_note(version: u16) -> Option<&'static str> {
         _ => None,
     }
 }
-
-/// This auxiliary field distinguishes a dump that the server has written to its own disk from a download. Redis ignores it.
-pub const DUMP_FIELD: &str = "dht-dump";
 
 /// The state of a file that is being written.
 #[derive(Debug, Default)]
