@@ -203,6 +203,13 @@ def test_the_working_directory_replaces_a_missing_temporary_directory(server, tm
     check_export(server.resp, "TMPDIR", env=variables, cwd="/proc")
 
 
+def test_a_dht_with_the_redis_conf_of_redis_6_sends_a_snapshot(tmp_path):
+    (tmp_path / "redis.conf").write_text('save ""\nrepl-diskless-sync no\n')
+    with Server("--config", tmp_path / "redis.conf") as server:
+        fill(server.resp)
+        check_export(server.resp)
+
+
 def test_an_export_writes_nothing_to_the_disk_of_its_source(tmp_path):
     with Redis(dir=tmp_path, repl_diskless_sync="no") as redis:
         fill(redis.resp)

@@ -1,7 +1,7 @@
 //! Exports a running server as of one instant, by converting its RDB file into commands.
 //!
 //! The files of all shards are downloaded into a temporary file, and verified, before anything is written. The server thus never waits for
-//! the reader of the output, and a scan can replace a failed download without repeating a key.
+//! the reader of the output, and a failed download leaves no partial export.
 
 use super::download_error::DownloadError;
 use super::output::{LeftOut, Output};
@@ -36,10 +36,9 @@ impl Snapshot {
     pub(super) fn download(mut server: Connection, access: &Access<'_>) -> Result<Self, DownloadError> {
         let now_ms = server.call(&[b"TIME"], source::time)?.map_err(DownloadError::other)?;
         // A failed save would stop the writes of that Redis, and a successful one would leave a dump for a cache to load.
-        let is_no = |reply: Reply<'_>| matches!(reply, Reply::Array(words) if words.iter().any(|word| matches!(word, Reply::Bulk(b"no"))));
-        if server.call(&[b"CONFIG", b"GET", b"repl-diskless-sync"], is_no)? {
+        if saves_for_download(&mut server)? {
             return Err(DownloadError::other(
-                "the server would overwrite its dump.rdb, because repl-diskless-sync is off",
+                "the server would overwrite its dump.rdb, because repl-diskless-sync is off: set it to yes",
             ));
         }
         let mut file = temporary_file()?;
@@ -103,6 +102,14 @@ impl Snapshot {
         }
         Ok(left_out)
     }
+}
+
+/// Whether SYNC makes the server write its `dump.rdb`. dht never does so, although it reports the setting of its redis.conf.
+fn saves_for_download(server: &mut Connection) -> Result<bool, ExitError> {
+    let is_no = |reply: Reply<'_>| matches!(reply, Reply::Array(words) if words.iter().any(|word| matches!(word, Reply::Bulk(b"no"))));
+    let is_dht = |reply: Reply<'_>| matches!(reply, Reply::Bulk(text) if String::from_utf8_lossy(text).contains("ringwise_version:"));
+    Ok(server.call(&[b"CONFIG", b"GET", b"repl-diskless-sync"], is_no)?
+        && !server.call(&[b"INFO", b"server"], is_dht)?)
 }
 
 /// A minimal container has no directory for temporary files. The working directory then serves, unless a server's log needs its space.
