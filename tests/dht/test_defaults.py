@@ -188,16 +188,25 @@ def test_settings_give_at_least_what_they_give_in_redis(dht, settings, durabilit
         ("memory", "no", ["appendonly yes", "appendfsync always"]),
         ("batch", "no", ["appendfsync always"]),
         ("write", "yes", ["appendonly no", "appendfsync always"]),
-        ("sync", "yes", ["appendonly no", "appendfsync everysec"]),
+        ("sync", "yes", ["appendonly no"]),
     ],
 )
 def test_config_promises_no_more_than_the_durability(durability, appendonly, refused):
     server = Running(*SERVE, "--data", "data", "--durability", durability)
-    for setting in [*refused, "save 60"]:
-        assert server.ask("CONFIG", "SET", *setting.split()).startswith(b"ERR"), setting
+    for setting in refused:
+        assert b"--durability" in server.ask("CONFIG", "SET", *setting.split()), setting
+    assert server.ask("CONFIG", "SET", "save", 60).startswith(b"ERR")
     assert server.ask("CONFIG", "SET", "appendonly", appendonly) == b"OK"
     assert (server.setting("appendonly"), server.setting("save")) == (appendonly, "")
     assert (server.info("aof_enabled") == "1") == (appendonly == "yes") and server.info("durability") == durability
+
+
+def test_a_weaker_appendfsync_is_accepted_without_lowering_the_durability():
+    server = Running(*SERVE)
+    for value in "everysec", "no", "always":
+        assert server.ask("CONFIG", "SET", "appendfsync", value, "save", "") == b"OK"
+        assert (server.setting("appendfsync"), server.info("durability")) == (value, "sync")
+    assert b"must be one of" in server.ask("CONFIG", "SET", "appendfsync", "sometimes")
 
 
 def appearance(address):

@@ -25,8 +25,8 @@ use wire::redis_settings;
 const STORE_SETTINGS: usize = id_of("store-settings");
 
 const MIXED_SCOPES: Error = Error::new(
-    "ERR masterauth, masteruser, tls-replication and auto-aof-rewrite-percentage apply only to this node, so they must be set by a \
-     CONFIG SET of their own",
+    "ERR masterauth, masteruser, tls-replication, appendfsync and auto-aof-rewrite-percentage apply only to this node, so they must be \
+     set by a CONFIG SET of their own",
 );
 
 /// The values that belong to this node.

@@ -63,13 +63,16 @@ pub enum ConfigChange {
         value: String,
     },
     CompressesDumps(bool),
+    AppendFsync(String),
 }
 
 impl ConfigChange {
     /// Whether the change applies to only one node even in a replicated shard.
     pub fn stays_with_node(&self) -> bool {
-        matches!(self, Self::PrimaryUser(_) | Self::PrimaryPassword(_) | Self::PrimaryTls(_))
-            || self.rewrite_percentage().is_some()
+        matches!(
+            self,
+            Self::PrimaryUser(_) | Self::PrimaryPassword(_) | Self::PrimaryTls(_) | Self::AppendFsync(_)
+        ) || self.rewrite_percentage().is_some()
     }
 
     /// Whether the change turns automatic rewrites off, which Redis's manual tells a backup job to do before it copies the append-only files.
@@ -117,6 +120,7 @@ impl ConfigChange {
             Self::MessageDurationS(value) => settings.message_window.duration_s = value,
             Self::MessagesMax(value) => settings.message_window.size_max = value,
             Self::CompressesDumps(value) => settings.compresses_dumps = value,
+            Self::AppendFsync(value) => settings.appendfsync = Some(value),
             // The durability is not a setting, because a reload must not weaken it. `NodeSettings::apply` raises it.
             Self::WriteBeforeReply => {}
             Self::Harmless { index, value } => settings.harmless.set(index.into(), value),
@@ -157,13 +161,14 @@ pub fn all(
     let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
     let tcp = network.resp.filter(|at| at.port() != 0);
     let with_others = |main| network.other_addresses.iter().fold(main, |list, ip| format!("{list} {ip}"));
+    let appendfsync = if durability == Durability::Sync { "always" } else { "everysec" };
     let mut all = vec![
         (
             "acl-pubsub-default",
             if settings.logins.grants_all_channels { "allchannels" } else { "resetchannels" }.into(),
         ),
         ("acllog-max-len", settings.logins.log_max.to_string()),
-        ("appendfsync", if durability == Durability::Sync { "always" } else { "everysec" }.into()),
+        ("appendfsync", settings.appendfsync.as_deref().unwrap_or(appendfsync).into()),
         ("appendonly", yes_or_no(durability.survives_kill())),
         ("bind", tcp.map_or_else(String::new, |at| with_others(at.ip().to_string()))),
         ("busy-reply-threshold", settings.scripts.busy_after.as_millis().to_string()),
@@ -242,13 +247,39 @@ pub fn parse_changes(
     }
     let mut changes = Vec::new();
     for (name, value) in seen.into_iter().zip(words.iter().skip(1).step_by(2)) {
-        if name == "appendonly" && value.eq_ignore_ascii_case(b"yes") && durability == Durability::Batch {
-            changes.push(ConfigChange::WriteBeforeReply);
-            continue;
-        }
-        changes.extend(parse_one(&name, value, current_value(&name).unwrap_or_default(), &settings.limits)?);
+        let current = current_value(&name).unwrap_or_default();
+        changes.extend(match &*name {
+            "appendonly" | "appendfsync" => parse_durability(&name, value, current, durability)?,
+            _ => parse_one(&name, value, current, &settings.limits)?,
+        });
     }
     Ok(changes)
+}
+
+/// Parses the new value of `appendonly` or `appendfsync`. Neither lowers the durability, because other clients rely on it.
+fn parse_durability(
+    name: &str,
+    value: &[u8],
+    current: &str,
+    durability: Durability,
+) -> Result<Option<ConfigChange>> {
+    let word = String::from_utf8_lossy(value).to_ascii_lowercase();
+    let why = match (name, &*word, durability) {
+        _ if word == current => return Ok(None),
+        ("appendonly", "yes", Durability::Batch) => return Ok(Some(ConfigChange::WriteBeforeReply)),
+        ("appendonly", "yes", _) => "the server has no log: start it with --durability write or sync",
+        ("appendonly", "no", _) => {
+            "the log cannot be turned off: for a cache, start the server with --durability memory"
+        }
+        ("appendonly", ..) => "argument must be 'yes' or 'no'",
+        // A server that syncs more often also keeps the promise of a weaker value.
+        (_, "everysec" | "no", _) | (_, "always", Durability::Sync) => {
+            return Ok(Some(ConfigChange::AppendFsync(word)));
+        }
+        (_, "always", _) => "the server does not sync each write: start it with --durability sync",
+        _ => "argument(s) must be one of the following: everysec, always, no",
+    };
+    Err(failed(name, why))
 }
 
 /// Returns the names, in lower case, of the parameters without an effect among the arguments of CONFIG SET.

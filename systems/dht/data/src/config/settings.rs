@@ -29,6 +29,8 @@ pub struct Settings {
     pub message_window: MessageWindow,
     /// Whether the dumps of a server in Redis's place are compressed (`rdbcompression`). The default is true.
     pub compresses_dumps: bool,
+    /// The value of `appendfsync` that a client has set. It is only reported, and promises no more than the durability provides.
+    pub appendfsync: Option<String>,
     /// The parameters with which Redis chooses the encoding of a value.
     pub encoding: EncodingParameters,
     /// The settings of Redis that are only reported.
@@ -46,6 +48,7 @@ impl Default for Settings {
             tracked_keys_max: 1_000_000,
             message_window: MessageWindow::STANDARD,
             compresses_dumps: true,
+            appendfsync: None,
             encoding: EncodingParameters::default(),
             harmless: HarmlessSettings::default(),
         }
