@@ -170,7 +170,7 @@ pub(super) fn error_notes(step: &Step) -> Vec<String> {
                 " No reply arrived in time. Without a `rate`, an unresponsive node blocks all load."
             }
             ("missing", _) => {
-                " A written key was missing. This can happen when a node restarts without `--data`."
+                " A written key was missing. Static nodes store nothing here, so a restart loses their keys."
             }
             ("unsent", _) => " Requests were still waiting for a connection at the end.",
             ("refused", Some(message)) => &format!(" The first error reply was \"{message}\"."),

@@ -24,7 +24,7 @@ pub(crate) const FRAME_PORT: u16 = 5050;
 pub(crate) const PLACEMENTS: &[(&str, &str, Rule)] = &[
     (
         "md5-mod",
-        "A key belongs to node number int(md5(key)) mod n. The client picks the node, and a node stores any key it receives",
+        "A key belongs to node number int(md5(key)) mod n. The client picks the node, and other nodes refuse the key",
         Rule::Md5Mod,
     ),
     (
