@@ -477,13 +477,6 @@ impl Outbox {
         self.ship(core, shipment);
     }
 
-    /// Whether `core` will get keys back or continue a pipeline, so that its next writes may depend on this core's effects.
-    pub(super) fn has_dependent_work_for(&self, core: CoreId) -> bool {
-        self.destinations[core.index()].shipments.iter().any(|shipment| {
-            matches!(shipment, Shipment::Release(_) | Shipment::Run(_) | Shipment::Transaction(_))
-        })
-    }
-
     /// Sends everything that is queued for `core`, and then `message`.
     pub(super) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
         if core != self.own {

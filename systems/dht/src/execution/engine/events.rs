@@ -222,8 +222,8 @@ impl Engine {
 
     /// Sends everything that is queued for `core`, and then `message`. It must be called between commands.
     pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
-        // Core 0 must not get borrowed keys or a run in an earlier parcel than the effects, or it could log a later write first.
-        if core == SEQUENCER && self.outbox.has_dependent_work_for(core) {
+        // Core 0 must not get keys, requests or replies in an earlier parcel than the effects, or it could log a later write first.
+        if core == SEQUENCER {
             self.log.send_effects(&mut self.data.journal, &mut self.outbox);
         }
         self.outbox.send_in_order(core, message, cx);
