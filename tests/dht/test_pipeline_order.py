@@ -5,10 +5,11 @@ from functools import partial
 import pytest
 from support.programs import DHT
 from support.redis_server import Redis
-from support.resp import Wire
+from support.resp import Wire, decoded
 from support.timeouts import QUICK_ELECTIONS
 
 from dht.cluster.replicas import Cluster
+from dht.contents import ask_all, ask_each
 from dht.pipelines import History, Violation
 from dht.server import Server
 
@@ -69,3 +70,16 @@ def test_a_failover_keeps_a_prefix_of_the_pipelines(full):
             leader = cluster.settle()
             with cluster.connect(leader) as wire:
                 history.check(wire)
+
+
+def test_a_long_pipeline_marks_only_the_keys_that_it_uses():
+    inspected = [f"inspected {number}" for number in range(50)]
+    used = [f"used {number}" for number in range(50)]
+    with Server(*SPREAD) as server, Wire(server.resp) as wire:
+        wire.ask("SET", "model", 1)
+        value = decoded(wire.ask("DUMP", "model"))
+        ask_each(wire, "RESTORE", inspected + used, 0, value, "IDLETIME", 10_000)
+        inspections = [[name, key] for name in ("EXISTS", "TYPE", "TTL", "PEXPIRETIME") for key in inspected]
+        ask_all(wire, inspections + [[name, key] for key in used for name in ("TTL", "GET", "TTL")])
+        assert min(ask_all(wire, [["OBJECT", "IDLETIME", key] for key in inspected])) > 5000
+        assert max(ask_all(wire, [["OBJECT", "IDLETIME", key] for key in used])) < 5000

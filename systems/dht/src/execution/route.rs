@@ -8,7 +8,7 @@ use crate::execution::transaction::{
     WatchedKeys,
 };
 use dht_data::commands::request::{self, Request};
-use dht_data::commands::row::{Handler, IRREVERSIBLE, READONLY, Reach, StoreOf};
+use dht_data::commands::row::{Handler, IRREVERSIBLE, NO_TOUCH, READONLY, Reach, StoreOf};
 use dht_data::config::Limits;
 use dht_data::keyspace::export::ExportId;
 use dht_data::keyspace::loan::{KeyName, Loan};
@@ -37,12 +37,13 @@ struct RoutedKey {
     core: CoreId,
     slot: Slot,
     name: KeyName,
+    is_only_inspected: bool,
 }
 
 impl RoutedKey {
     fn new(name: &[u8], cluster: &Cluster) -> Self {
         let slot = Slot::of(name);
-        Self { core: cluster.core_of(slot), slot, name: KeyName::from(name) }
+        Self { core: cluster.core_of(slot), slot, name: KeyName::from(name), is_only_inspected: false }
     }
 }
 
@@ -214,7 +215,12 @@ impl Transaction {
             self.route_to_stores(self.extent, cluster);
         } else {
             let loans = self.stops.drain(..).flat_map(|stop| stop.loans);
-            let keys = loans.map(|loan| RoutedKey::new(&loan.key, cluster)).collect();
+            let keys = loans
+                .map(|Loan { key, is_only_inspected, .. }| RoutedKey {
+                    is_only_inspected,
+                    ..RoutedKey::new(&key, cluster)
+                })
+                .collect();
             self.route_to_keys(keys, cluster);
         }
     }
@@ -247,17 +253,22 @@ impl Transaction {
             // the value and not the key's tracking clients.
             let is_exclusive = command.may_change_keys() || request.tracking.tracks_reads;
             self.access = self.access.max(if is_exclusive { Access::Exclusive } else { Access::Shared });
-            keys.extend(command.keys_of(request.words).map(|key| RoutedKey::new(key, router.cluster)));
+            let is_only_inspected = command.has(NO_TOUCH);
+            let routed = |key| RoutedKey { is_only_inspected, ..RoutedKey::new(key, router.cluster) };
+            keys.extend(command.keys_of(request.words).map(routed));
         }
     }
 
     fn route_to_keys(&mut self, mut keys: Vec<RoutedKey>, cluster: &Cluster) {
         keys.sort_unstable();
-        keys.dedup();
+        // If one command uses a key and another only inspects it, the use sorts first and is kept.
+        keys.dedup_by(|one, other| one.name == other.name);
         self.stops.reserve(keys.len().min(cluster.arrangement().data_cores.into()) + 1);
         for keys in keys.chunk_by_mut(|one, other| one.core == other.core) {
-            let loans =
-                keys.iter_mut().map(|key| Loan::new(key.slot, core::mem::take(&mut key.name))).collect();
+            let loans = keys
+                .iter_mut()
+                .map(|key| Loan::new(key.slot, core::mem::take(&mut key.name), key.is_only_inspected))
+                .collect();
             self.stops.push(Stop { loans, ..Stop::new(keys[0].core) });
         }
         if self.stops.is_empty() {

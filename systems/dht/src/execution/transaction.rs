@@ -209,7 +209,11 @@ impl Stop {
 
     /// Returns a new, unvisited stop with the same core and keys.
     pub(super) fn unvisited(&self) -> Self {
-        let loans = self.loans.iter().map(|loan| Loan::new(loan.slot, loan.key.clone())).collect();
+        let loans = self
+            .loans
+            .iter()
+            .map(|loan| Loan::new(loan.slot, loan.key.clone(), loan.is_only_inspected))
+            .collect();
         Self { loans, ..Self::new(self.core) }
     }
 }

@@ -11,14 +11,14 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     on_keys("expire", -3, WRITE | FAST, UPDATES, |a, k, r| expire(a, k, r, SECONDS), "Sets the time to live of a key in seconds."),
     on_keys("expireat", -3, WRITE | FAST, UPDATES, |a, k, r| expire(a, k, r, UNIX_SECONDS),
         "Sets the expiry of a key to a Unix time in seconds."),
-    on_keys("expiretime", 2, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, UNIX_SECONDS), "Returns the expiry of a key as a Unix time in seconds."),
+    on_keys("expiretime", 2, READONLY | FAST | NO_TOUCH, READS, |a, k, r| ttl(a, k, r, UNIX_SECONDS), "Returns the expiry of a key as a Unix time in seconds."),
     on_keys("persist", 2, WRITE | FAST, UPDATES, persist, "Removes the expiry of a key."),
     on_keys("pexpire", -3, WRITE | FAST, UPDATES, |a, k, r| expire(a, k, r, MILLIS), "Sets the time to live of a key in milliseconds."),
     on_keys("pexpireat", -3, WRITE | FAST, UPDATES, |a, k, r| expire(a, k, r, UNIX_MILLIS),
         "Sets the expiry of a key to a Unix time in milliseconds."),
-    on_keys("pexpiretime", 2, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, UNIX_MILLIS), "Returns the expiry of a key as a Unix time in milliseconds."),
-    on_keys("pttl", 2, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, MILLIS), "Returns the milliseconds until a key expires."),
-    on_keys("ttl", 2, READONLY | FAST, READS, |a, k, r| ttl(a, k, r, SECONDS), "Returns the seconds until a key expires."),
+    on_keys("pexpiretime", 2, READONLY | FAST | NO_TOUCH, READS, |a, k, r| ttl(a, k, r, UNIX_MILLIS), "Returns the expiry of a key as a Unix time in milliseconds."),
+    on_keys("pttl", 2, READONLY | FAST | NO_TOUCH, READS, |a, k, r| ttl(a, k, r, MILLIS), "Returns the milliseconds until a key expires."),
+    on_keys("ttl", 2, READONLY | FAST | NO_TOUCH, READS, |a, k, r| ttl(a, k, r, SECONDS), "Returns the seconds until a key expires."),
 ]};
 
 /// A condition on the current expiry of a key or a field.

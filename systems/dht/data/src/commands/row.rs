@@ -329,6 +329,8 @@ pub const REPLICATED: Flags = 1 << 24;
 pub const CHANGES_USERS: Flags = 1 << 25;
 /// The command prefetches its keys itself.
 pub const PREFETCHES: Flags = 1 << 26;
+/// The command reads its keys without marking them as used.
+pub const NO_TOUCH: Flags = 1 << 27;
 
 /// The names of the flags in COMMAND, in the order of their bits.
 pub(super) const FLAG_NAMES: [&str; 17] = [

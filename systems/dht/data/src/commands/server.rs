@@ -61,7 +61,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("memory|malloc-stats", 2, 0, |_| fixed(FixedReply::Text("Stats not supported for the current allocator")), "Returns a fixed text."),
     on_server("memory|purge", 2, 0, |_| Ok(ServerCommand::Ok), "Has no effect."),
     on_server("memory|stats", 2, 0, |_| query(Query::MemoryStats), "Returns the memory usage of keys and of clients."),
-    on_keys("memory|usage", -3, READONLY, INSPECTS_SECOND, memory_usage, "Returns the bytes that a key and its value use."),
+    on_keys("memory|usage", -3, READONLY | NO_TOUCH, INSPECTS_SECOND, memory_usage, "Returns the bytes that a key and its value use."),
     container("module", "Inspects modules."),
     on_server("module|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("module")), HELP),
     on_server("module|list", 2, ADMIN | NOSCRIPT, |_| fixed(FixedReply::EmptyArray), "Returns an empty list."),

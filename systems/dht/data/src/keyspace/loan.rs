@@ -31,6 +31,8 @@ pub type KeyName = SmallVec<u8, 32>;
 pub struct Loan {
     pub slot: Slot,
     pub key: KeyName,
+    /// No command marks the key as used, so taking a copy must not do so either.
+    pub is_only_inspected: bool,
     /// The database and the attributes of the entry whose value is in `short_value`.
     short: Option<(u8, Attributes)>,
     short_value: SmallVec<u8, INLINE_BYTES>,
@@ -52,8 +54,16 @@ struct Rest {
 impl Loan {
     /// Returns an empty loan for a key.
     #[inline]
-    pub fn new(slot: Slot, key: KeyName) -> Self {
-        Self { slot, key, short: None, short_value: SmallVec::new(), kept_in: None, rest: None }
+    pub fn new(slot: Slot, key: KeyName, is_only_inspected: bool) -> Self {
+        Self {
+            slot,
+            key,
+            is_only_inspected,
+            short: None,
+            short_value: SmallVec::new(),
+            kept_in: None,
+            rest: None,
+        }
     }
 
     /// Copies an entry if it is the first with a short value, and has no parts that expire. Returns whether it was copied.
@@ -136,7 +146,9 @@ impl Store {
         for database in self.databases.numbers() {
             let table = self.databases.table_mut(database);
             let Some(place) = table.place_of(location, &loan.key) else { continue };
-            table.touch(place, now);
+            if !loan.is_only_inspected {
+                table.touch(place, now);
+            }
             if !loan.copy_if_short(database, &table.entry_at(place, BEFORE_ANY_EXPIRY)) {
                 loan.rest.get_or_insert_default().entries.push((database, table.duplicate(place)));
             }
