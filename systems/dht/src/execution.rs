@@ -1,10 +1,10 @@
 //! Executes data commands on the cores that own their keys.
 //!
-//! A command on one key is executed at once if this core owns the key, and is otherwise added to the batch of requests that this core sends
-//! to the owner at the end of the turn. In this module, a [`transaction`] is not limited to MULTI and EXEC: it executes any command or EXEC
-//! that needs keys of several cores, and any command that must wait because its slot is locked. This layer has no access to the state of
-//! client connections. Each reply is addressed by its connection and by a ticket that identifies the request on that connection. Replies go
-//! through the [`outbox`].
+//! A command on one key is executed at once if this core owns the key. Otherwise it is sent to the owner at the end of the turn, either
+//! alone or in a [`run`] with the rest of its pipeline. In this module, a [`transaction`] is not limited to MULTI and EXEC: it executes any
+//! command or EXEC that needs keys of several cores, and any command that must wait because its slot is locked. This layer has no access to
+//! the state of client connections. Each reply is addressed by its connection and by a ticket that identifies the request on that
+//! connection. Replies go through the [`outbox`].
 //!
 //! Each module is a subsystem that owns its state, and takes the [`dataset`], the outbox and whatever else it needs as arguments. No
 //! subsystem refers to the [`engine`], which owns them all, passes events to them and acts on their outcomes.
@@ -23,6 +23,7 @@ mod executor;
 mod exports;
 pub(crate) mod feed;
 pub(crate) mod following;
+pub(crate) mod generations;
 mod job_reviews;
 mod locks;
 mod long_script;

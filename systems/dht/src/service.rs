@@ -77,6 +77,7 @@ use machine::{
     Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use node::Node;
+use pause::PauseDrains;
 use permissions::{PermissionState, Permissions};
 use prefetch::prefetch_single_requests;
 use queries::{Answer, Queries};
@@ -108,6 +109,7 @@ pub struct Dht {
     sentinel: Sentinel,
     nodes: NodeConnections,
     queries: Queries,
+    pause_drains: PauseDrains,
     activity: Activity,
     run: RunBuilder,
     scripts: ScriptBatch,
@@ -382,7 +384,7 @@ impl Dht {
             Timer::Polls => self.polls.on_timer(engine, cx),
             Timer::Waits => clients.on_wait_timer(cx),
             // The work of these timers is done at the end of the turn.
-            Timer::Migration | Timer::SlotDrain | Timer::LoadWindow | Timer::Feed => {}
+            Timer::Migration | Timer::Drain | Timer::LoadWindow | Timer::Feed => {}
             Timer::Replica => engine.role.replica_mut().into_iter().for_each(|replica| replica.on_timer(cx)),
             Timer::Broadcast => self.broadcaster.has_work = true,
             Timer::Access => self.gateway().retry_waiting(cx),

@@ -58,9 +58,8 @@ pub(crate) enum Timer {
     JobReview,
     /// Wakes the core, so that it continues a migration of slots.
     Migration,
-    /// Fires while slots that are moving to another shard accept no new requests. It checks whether the transactions that were already
-    /// running have ended.
-    SlotDrain,
+    /// Checks whether the transactions and runs have ended that precede a CLIENT PAUSE or the move of slots to another shard.
+    Drain,
     /// Closes incoming pipes on which the other node has not sent its authentication token in time.
     OpeningPipes,
     /// Wakes core 0 of a node that is not gathered, so that it measures the load at the end of the turn.
@@ -109,7 +108,7 @@ impl Timer {
         Self::CheckStep,
         Self::JobReview,
         Self::Migration,
-        Self::SlotDrain,
+        Self::Drain,
         Self::OpeningPipes,
         Self::LoadWindow,
         Self::KeyTransfers,

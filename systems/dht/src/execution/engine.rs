@@ -21,6 +21,7 @@ use crate::execution::durability::CoreLog;
 use crate::execution::exports::Exports;
 use crate::execution::feed::Feed;
 use crate::execution::following::Following;
+use crate::execution::generations::Generations;
 use crate::execution::job_reviews::JobReviews;
 use crate::execution::long_script::LongScript;
 use crate::execution::maintenance::Maintenance;
@@ -71,6 +72,7 @@ pub(crate) struct Engine {
     // These subsystems decide whether and when a command runs.
     slot_states: SlotStates,
     scheduler: Scheduler,
+    pub(crate) generations: Generations,
     pub(crate) borrower: Borrower,
     pub(crate) memory: MemoryLimit,
     pub(crate) following: Following,
@@ -116,6 +118,7 @@ impl Engine {
             stats: Stats::new(shard),
             slot_states: SlotStates::default(),
             scheduler: Scheduler::default(),
+            generations: Generations::default(),
             borrower: Borrower::default(),
             memory: MemoryLimit::new(
                 shard,

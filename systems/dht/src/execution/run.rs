@@ -11,11 +11,11 @@
 //! A run can also *borrow* keys, by means of a [transaction](super::transaction), which then passes the rest of the run on. It borrows the
 //! keys of one request if they are locked or on several cores. It borrows the keys of all requests if hopping would take too long.
 
+use crate::execution::generations::Generation;
 use dht_data::commands::request;
 use dht_data::protocol::buffer::{Buffer, Mark};
 use machine::{CoreId, Instant, Now};
 use state::Slot;
-use std::sync::Arc;
 
 /// A run may always take this many hops, so that the short pipelines of many clients never wait for each other's locks.
 const HOPS_FREE: usize = 16;
@@ -36,8 +36,8 @@ pub(crate) struct Run {
     pub(super) began_at: Instant,
     /// The clocks of the previous core. The time must not go back between two requests.
     pub(super) now: Now,
-    /// As in a [transaction](super::transaction::Transaction::generation).
-    pub(super) generation: Option<Arc<()>>,
+    /// The [generation](super::generations) of the client's core in which the run began.
+    pub(super) generation: Option<Generation>,
 }
 
 /// The requests of a run for which a transaction borrows the keys.

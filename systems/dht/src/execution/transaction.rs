@@ -11,6 +11,7 @@
 
 use crate::arrangement::Arrangement;
 use crate::cluster::Cluster;
+use crate::execution::generations::Generation;
 use crate::execution::locks::{Access, SlotList};
 use crate::execution::monitoring::Monitored;
 use crate::execution::run::{Run, Span};
@@ -88,9 +89,8 @@ pub(crate) struct Transaction {
     pub(super) now: Now,
     /// The transaction has borrowed a key with a change that was not durable yet.
     pub(super) saw_pending_write: bool,
-    /// On a replicated node, a reference to `MigrationWork::generation` of the core on which the transaction began. That core uses the
-    /// reference count to detect whether the transaction is still running.
-    pub(super) generation: Option<Arc<()>>,
+    /// The [generation](super::generations) of the core on which the transaction began.
+    pub(super) generation: Option<Generation>,
 }
 
 #[derive(Debug)]

@@ -49,6 +49,9 @@ impl Dht {
         if !query.is_monitoring() {
             self.activity.begin_event(cx);
         }
+        if let Query::Drain { .. } = query {
+            return self.pause_drains.begin(from, id, &mut self.engine);
+        }
         let result = self.answer(query, cx);
         if self.node.shard.core == CoreId(0) && query.changes_all_cores() {
             for core in self.node.shard.other_cores() {
@@ -167,6 +170,7 @@ impl Dht {
             }
             Query::ResetAclLog => self.permissions.log().clear(),
             Query::Pause(pause) => self.set_pause(*pause, cx),
+            Query::Drain { .. } => unreachable!("a drain is answered at the end of a turn"),
             Query::ResetSlowlog => stats.slowlog.events.clear(),
             Query::ResetStats => {
                 let current = self.core_stats();

@@ -127,11 +127,12 @@ impl Dht {
         self.gateway().end_turn(cx);
     }
 
-    /// Reports the number of clients and the progress of a shutdown. This comes last, because every other phase can close clients, and
-    /// because a core may report that it has drained only after it has sent its effects.
+    /// Reports the number of clients and the progress of a pause or a shutdown. This comes last, because every other phase can close
+    /// clients, and because a core may report that it has drained only after it has sent its effects.
     #[inline]
     fn report_progress(&mut self, cx: &mut impl DhtContext) {
         self.publish_client_load(cx);
+        self.pause_drains.end_turn(cx);
         let is_copying = !self.shutdown.is_running()
             && (self.dump_writer().is_some() || self.replicas.are_behind(&self.engine));
         self.shutdown.advance(&self.metrics_server, &self.clients, &self.engine, is_copying, cx);

@@ -1,13 +1,41 @@
-//! Decides which requests CLIENT PAUSE delays. Requests that were read before the pause began are still executed.
+//! Decides which requests CLIENT PAUSE delays. Requests that were read before the pause began are still executed, and the reply to
+//! CLIENT PAUSE waits for them.
 
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
+use crate::execution::generations::Drain;
+use crate::message::{DhtContext, Message, QueryResult};
 use dht_data::commands::request;
 use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, ProgramName};
 use dht_data::commands::scripts::parse_sha;
 use dht_data::commands::table::id_of;
+use machine::CoreId;
 
 const EXEC: usize = id_of("exec");
+
+/// The `Query::Drain`s that this core has yet to answer, each with the asking core and the ID. Each CLIENT PAUSE has at most one.
+#[derive(Debug, Default)]
+pub(super) struct PauseDrains(Vec<(CoreId, u64, Drain)>);
+
+impl PauseDrains {
+    pub(super) fn begin(&mut self, from: CoreId, id: u64, engine: &mut Engine) {
+        self.0.push((from, id, engine.generations.begin_drain()));
+    }
+
+    #[inline]
+    pub(super) fn end_turn(&mut self, cx: &mut impl DhtContext) {
+        self.0.retain(|(from, id, drain)| {
+            let has_ended = drain.poll(cx);
+            if has_ended {
+                cx.send_to_core(
+                    *from,
+                    Message::QueryDone { id: *id, result: QueryResult::Count(0), stamp: None },
+                );
+            }
+            !has_ended
+        });
+    }
+}
 
 /// Returns whether a pause treats a request as a write.
 #[cold]

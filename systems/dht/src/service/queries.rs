@@ -121,17 +121,18 @@ impl Queries {
         let needs_runtime = matches!(&query, Query::Info(sections) if sections.need_runtime());
         let asked = self.add_idle_answers(&mut results, cx.shard());
         let missing = asked.len() + usize::from(needs_runtime);
-        if missing == 0 && !results.is_torn() {
+        let next = if missing == 0 { results.next_query() } else { None };
+        if missing == 0 && next.is_none() {
             let _ = clients.try_reply(session, |reply| results.write(reply));
             return;
         }
         let asker = Asker::Client(session.reserve_reply());
-        if missing == 0 {
-            results.restart();
+        session.held.at_barrier |= query.changes_all_cores();
+        if let Some(next) = next {
+            results.restart(next);
             return self.ask_all_cores(PendingQuery { asker, missing, results, repeats: 1 }, cx);
         }
         let id = self.pending.insert(PendingQuery { asker, missing, results, repeats: 0 }).to_bits();
-        session.held.at_barrier |= query.changes_all_cores();
         let message = Message::Query { id, query };
         for core in asked {
             engine.stats.counters.forwarded_to_core += 1;
@@ -228,9 +229,9 @@ impl Queries {
             return None;
         }
         let mut pending = self.pending.remove(key)?;
-        if pending.results.is_torn() && pending.repeats < REPEATS_MAX {
+        if let Some(next) = pending.results.next_query().filter(|_| pending.repeats < REPEATS_MAX) {
             pending.repeats += 1;
-            pending.results.restart();
+            pending.results.restart(next);
             self.ask_all_cores(pending, cx);
             return None;
         }

@@ -7,6 +7,7 @@ use super::idle_cores::Activity;
 use super::key_transfers::KeyTransfers;
 use super::listeners::Listeners;
 use super::node::Node;
+use super::pause::PauseDrains;
 use super::permissions::PermissionState;
 use super::queries::Queries;
 use super::replicas::Replicas;
@@ -56,6 +57,7 @@ impl Dht {
             sentinel: Sentinel::default(),
             nodes: NodeConnections::new(&config),
             activity: Activity::Busy,
+            pause_drains: PauseDrains::default(),
             queries: Queries::default(),
             run: RunBuilder::default(),
             scripts: ScriptBatch::default(),

@@ -318,6 +318,10 @@ pub enum Query {
     Configure(Vec<ConfigChange>),
     /// CLIENT PAUSE, or CLIENT UNPAUSE with `None`.
     Pause(Option<Pause>),
+    /// A later step of CLIENT PAUSE. A core answers once the requests that it has begun so far have been executed.
+    Drain {
+        is_last: bool,
+    },
     /// The newest entries of the SLOWLOG, at most this many.
     Slowlog(u32),
     SlowlogLen,
@@ -367,6 +371,7 @@ impl Query {
             | Self::Unblock { .. }
             | Self::Configure(_)
             | Self::Pause(_)
+            | Self::Drain { .. }
             | Self::ResetSlowlog
             | Self::KeySurvey
             | Self::ChangeCluster(_)

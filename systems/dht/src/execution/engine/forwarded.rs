@@ -70,9 +70,7 @@ impl Engine {
 
     /// Starts a run of a client of this core. `follows_request` is true if an earlier request of the client is still unanswered.
     pub(crate) fn begin_run(&mut self, mut run: Box<Run>, hops: usize, follows_request: bool) {
-        if self.role.is_replicated() {
-            self.migration_work.join_generation(&mut run.generation);
-        }
+        self.generations.join(&mut run.generation);
         if run::is_too_long(hops, self.cluster.arrangement().data_cores) && !self.holds_notifications() {
             let transaction = self.borrow_for(run, Span::Rest);
             self.submit(transaction);

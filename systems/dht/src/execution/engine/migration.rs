@@ -115,9 +115,12 @@ impl Engine {
     /// Runs the waiting instructions. Must be called whenever a transaction has returned the stores, before they are used or lent again.
     #[inline]
     pub(super) fn run_instructions(&mut self) {
-        while let Some(executed) =
-            self.migration_work.run_next(&mut self.data, self.cluster.arrangement(), &mut self.outbox)
-        {
+        while let Some(executed) = self.migration_work.run_next(
+            &mut self.data,
+            &mut self.generations,
+            self.cluster.arrangement(),
+            &mut self.outbox,
+        ) {
             match executed {
                 Executed::Applied => self.on_effects_applied(Source::ThisNode),
                 Executed::Copied => {}

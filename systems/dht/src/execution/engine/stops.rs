@@ -29,7 +29,7 @@ impl Engine {
 
     /// Starts a new transaction. It waits if the arrangement is about to change.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
-        self.join_generation(&mut transaction);
+        self.generations.join(&mut transaction.generation);
         if !self.rearrangement.is_parking() {
             if self.borrower.accepts(&transaction) {
                 return self.on_borrower_message(self.shard.core, ToBorrower::Begin(transaction));
@@ -72,16 +72,9 @@ impl Engine {
         self.submit(Transaction::for_stores(purpose, &self.cluster));
     }
 
-    #[inline]
-    fn join_generation(&self, transaction: &mut Transaction) {
-        if self.role.is_replicated() {
-            self.migration_work.join_generation(&mut transaction.generation);
-        }
-    }
-
     /// Takes a transaction to its next stop.
     pub(super) fn advance(&mut self, mut transaction: Box<Transaction>) {
-        self.join_generation(&mut transaction);
+        self.generations.join(&mut transaction.generation);
         let Some(mut transaction) = self.stops().route(transaction) else { return };
         if let Err(error) = self.long_script.check_busy()
             && transaction.can_be_refused()

@@ -156,7 +156,8 @@ impl Engine {
         let mut keyspace = self.data.keyspace_of(stores);
         if !is_usable(name) || !destination.is_none_or(is_usable) {
             if keyspace.begin_waking(keyspace.key(name).in_database(waiter.database)) {
-                let wake = Transaction::for_wake(waiter.database, name, destination, &self.cluster);
+                let mut wake = Transaction::for_wake(waiter.database, name, destination, &self.cluster);
+                self.generations.join(&mut wake.generation);
                 self.scheduler.wakes.push(wake);
             }
             return Wake::Deferred;

@@ -3,21 +3,17 @@
 use super::shipment::{Instruction, MigrationShipment, Report};
 use crate::arrangement::Arrangement;
 use crate::execution::dataset::Dataset;
+use crate::execution::generations::{Drain, Generations};
 use crate::execution::outbox::Outbox;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
-use crate::timer::Timer;
 use core::mem::take;
-use core::time::Duration;
 use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::CoreId;
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
 
 /// The maximum number of entries that one `Copy` examines.
 const COPY_ENTRIES_MAX: usize = 512;
-/// After `Close` has stopped new requests for the moving slots, a core checks at this interval whether its earlier transactions have ended.
-const DRAIN_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The outcome of an instruction.
 pub(in crate::execution) enum Executed {
@@ -32,27 +28,18 @@ pub(in crate::execution) enum Executed {
 pub(in crate::execution) struct MigrationWork {
     /// The instructions that wait while the stores are lent to a transaction.
     pub(crate) instructions: VecDeque<Instruction>,
-    /// Every transaction that begins on this core holds a reference to the current generation. `Close` starts a new generation, so the
-    /// reference counts of earlier generations show whether older transactions are still running.
-    generation: Arc<()>,
-    earlier_generations: Vec<Weak<()>>,
     /// The number of the transfer attempt for which this core has received `Close` but has not reported `Drained` yet.
-    draining: Option<u64>,
+    draining: Option<(u64, Drain)>,
 }
 
 impl MigrationWork {
-    /// Counts a transaction or a run as running until it is dropped, unless it has begun on another core.
-    #[inline]
-    pub(crate) fn join_generation(&self, generation: &mut Option<Arc<()>>) {
-        generation.get_or_insert_with(|| self.generation.clone());
-    }
-
     /// Carries out the next instruction, unless this core's stores are lent. Core 0 also passes the instruction on to the cores that it
     /// concerns. The stores cannot be on their way to other holders at that moment.
     #[inline]
     pub(crate) fn run_next(
         &mut self,
         data: &mut Dataset,
+        generations: &mut Generations,
         arrangement: Arrangement,
         outbox: &mut Outbox,
     ) -> Option<Executed> {
@@ -60,10 +47,16 @@ impl MigrationWork {
         if outbox.own_core() == SEQUENCER {
             pass_on(&instruction, arrangement, outbox);
         }
-        Some(self.run(instruction, data, outbox))
+        Some(self.run(instruction, data, generations, outbox))
     }
 
-    fn run(&mut self, instruction: Instruction, data: &mut Dataset, outbox: &mut Outbox) -> Executed {
+    fn run(
+        &mut self,
+        instruction: Instruction,
+        data: &mut Dataset,
+        generations: &mut Generations,
+        outbox: &mut Outbox,
+    ) -> Executed {
         match instruction {
             Instruction::Apply(effects) => {
                 // On core 0, the step that logged the effects has applied them.
@@ -91,8 +84,7 @@ impl MigrationWork {
                 Executed::Copied
             }
             Instruction::Close { attempt, slots } => {
-                self.earlier_generations.push(Arc::downgrade(&take(&mut self.generation)));
-                self.draining = Some(attempt);
+                self.draining = Some((attempt, generations.begin_drain()));
                 Executed::Closed(slots)
             }
             Instruction::End { attempt } => {
@@ -108,13 +100,8 @@ impl MigrationWork {
     /// At the end of a turn, reports `Drained` if all transactions that began before `Close` have ended.
     #[inline]
     pub(crate) fn continue_draining(&mut self, outbox: &mut Outbox, cx: &mut impl DhtContext) {
-        let Some(attempt) = self.draining else { return };
-        self.earlier_generations.retain(|generation| generation.strong_count() > 0);
-        if self.earlier_generations.is_empty() {
-            self.draining = None;
+        if let Some((attempt, _)) = self.draining.take_if(|(_, drain)| drain.poll(cx)) {
             outbox.send_migration(SEQUENCER, MigrationShipment::Report { attempt, report: Report::Drained });
-        } else {
-            cx.set_timer(Timer::SlotDrain.id(), DRAIN_INTERVAL);
         }
     }
 }

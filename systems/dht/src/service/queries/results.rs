@@ -76,16 +76,28 @@ impl Results {
         self.stamps.extend(stamp);
     }
 
-    pub(super) fn is_torn(&self) -> bool {
+    /// Returns the query that must follow once all answers have arrived, or `None` if the result is final.
+    ///
+    /// CLIENT PAUSE waits for the requests that were read before all cores paused. Those have been executed after the first drain. The
+    /// second drain lets the cores send the last effects to the log, and serve the blocked clients that those requests have woken.
+    pub(super) fn next_query(&self) -> Option<Query> {
+        match self.query {
+            Query::Pause(Some(_)) => Some(Query::Drain { is_last: false }),
+            Query::Drain { is_last: false } => Some(Query::Drain { is_last: true }),
+            _ => self.is_torn().then(|| self.query.clone()),
+        }
+    }
+
+    fn is_torn(&self) -> bool {
         self.query.depends_on_placement()
             && (self.stamps.windows(2).any(|pair| pair[0].epoch != pair[1].epoch)
                 || self.stamps.iter().fold(0, |moves, stamp| moves ^ stamp.moves) != 0)
     }
 
     /// Discards the answers, except that killed clients stay counted.
-    pub(super) fn restart(&mut self) {
+    pub(super) fn restart(&mut self, query: Query) {
         let count = if matches!(self.query, Query::KillClients { .. }) { self.count } else { 0 };
-        *self = Self { count, ..Self::new(self.query.clone(), core::mem::take(&mut self.server)) };
+        *self = Self { count, ..Self::new(query, core::mem::take(&mut self.server)) };
     }
 
     pub(super) fn write(self, reply: &mut Reply<'_>) -> Result {
@@ -112,6 +124,7 @@ impl Results {
             | Query::ResetStats
             | Query::Configure(_)
             | Query::Pause(_)
+            | Query::Drain { .. }
             | Query::ResetAclLog
             | Query::ResetSlowlog => reply.ok(),
             Query::AclLog(_) => {
