@@ -119,6 +119,17 @@ def test_dht_restores_a_copy_with_commands(tmp_path):
                 check_same(volume.resp, copy.resp, episode)
 
 
+@pytest.mark.parametrize("program", [installed(), DHT], ids=["redis", "dht"])
+def test_a_copy_that_ends_within_a_transaction_lacks_only_that(tmp_path, program):
+    volume = Volume(tmp_path / "data", *SETTINGS).start().settle()
+    value = await_append(volume)
+    run(volume.resp, [["MSET", "key", "torn", "other", "torn"]])
+    until(lambda: base_of(volume).read_bytes().endswith(b"EXEC\r\n"), "the append")
+    base = base_of(copy := copy_files(volume, tmp_path / "copy"))
+    base.write_bytes(base.read_bytes()[:-20])
+    assert copy.start(program).ask("MGET", "key", "other") == [value, None]
+
+
 def test_copies_during_rewrites_have_every_write_once(tmp_path):
     volume = Volume(tmp_path / "data", *SETTINGS).start().settle().fill(300, 10_000)
     numbers = itertools.count()
@@ -164,6 +175,17 @@ def test_the_files_are_right_again_after_a_crash(tmp_path, damage):
     assert in_copy(volume.settle(), tmp_path / "first") == b"acknowledged"
     assert await_append(volume) == in_copy(volume, tmp_path / "second")
     assert not volume.dump.exists() and not list(volume.path.glob("set-aside-*"))
+
+
+@pytest.mark.parametrize("program", [installed(), DHT], ids=["redis", "dht"])
+def test_current_files_stay_until_the_first_write(tmp_path, program):
+    volume = Volume(tmp_path / "data", *SETTINGS).start(program).write("SET", "key", "old").stop()
+    before = volume.redis_files()
+    assert volume.start(DHT).settle().redis_files() == before
+    volume.write("SET", "key", "first")
+    folders = (tmp_path / str(attempt) for attempt in itertools.count())
+    until(lambda: volume.settle().redis_files() != before and in_copy(volume, next(folders)) == b"first", "the rewrite")
+    assert await_append(volume) == in_copy(volume, tmp_path / "later")
 
 
 def test_deleted_files_are_written_again(tmp_path):

@@ -1,10 +1,6 @@
 """Random writes to a dht, and the comparison with a Redis or Valkey that must have exactly its data afterwards.
 
-    with Redis(reference.program) as redis:
-        known = commands_of(redis.resp)
-    for episode in episodes(dht.resp, known):
-        ...  # Let a server load the append-only files, or wait for a replica.
-        check_same(dht.resp, other.resp, episode)
+After each of the `episodes`, let the other server load the append-only files or catch up, and call `check_same`.
 """
 
 import random
@@ -165,7 +161,9 @@ def read_stream(wire: Wire, key: bytes) -> tuple:
     for group in map(as_map, stream[b"groups"]):
         # Redis lists the owner of the entries that XNACK has released, which has no name.
         consumers = [name for _, name, *_ in group[b"consumers"] if name]
-        groups.append((group[b"name"], group[b"last-delivered-id"], group[b"entries-read"], group[b"pending"], consumers))
+        groups.append(
+            (group[b"name"], group[b"last-delivered-id"], group[b"entries-read"], group[b"pending"], consumers)
+        )
     return stream[b"entries"], stream[b"last-generated-id"], stream[b"entries-added"], groups
 
 

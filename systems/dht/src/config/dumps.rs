@@ -19,6 +19,8 @@ pub struct DumpSettings {
     pub is_append_only: bool,
     /// If the log may have writes that the existing dump lacks, the time of that dump.
     pub outdated_since: Option<WallTime>,
+    /// Whether the append-only files are known to have the data with which the server starts.
+    pub has_current_append_only_files: bool,
     /// The paths that CONFIG GET reports.
     pub parameters: Vec<(&'static str, String)>,
 }
@@ -44,10 +46,12 @@ pub trait DumpDirectory: Debug + Send + Sync + RefUnwindSafe {
     fn expect_last_dump(&self);
 }
 
-/// The size in bytes of the append-only files after their last rewrite, and their current size.
+/// The sizes of the append-only files, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct AppendOnlySizes {
+    /// The size after the last rewrite.
     pub rewritten: u64,
+    /// The size with the commands that have been appended since.
     pub current: u64,
 }
 

@@ -148,6 +148,8 @@ pub(crate) enum DumpRequest {
     },
     /// The sender has made this many changes since the last dump began.
     Unsaved(u64),
+    /// The sending core has changed its data for the first time.
+    FirstChange,
     SetIntervals(SaveIntervals),
 }
 

@@ -42,6 +42,7 @@ pub(super) struct Dumps {
     is_outdated: bool,
     /// The change counter at the last report, or `None` while the timer for the next report runs.
     reported: Option<u64>,
+    has_changed: bool,
     /// Whether this core holds too many old values for the dump, and the number of cores that do.
     is_congested: bool,
     congested_cores: u16,
@@ -57,6 +58,7 @@ impl Dumps {
             changes_at_start: 0,
             changes_saved: 0,
             reported: None,
+            has_changed: false,
             is_congested: false,
             congested_cores: 0,
         }
@@ -160,6 +162,9 @@ impl Dumps {
     pub(super) fn end_turn(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
         if self.reported.take_if(|reported| *reported != engine.data.changes()).is_some() {
             cx.set_timer(Timer::UnsavedChanges.id(), REPORT_INTERVAL);
+            if !core::mem::replace(&mut self.has_changed, true) {
+                engine.outbox.request_dump(DumpRequest::FirstChange);
+            }
         }
         if self.is_dumping || self.is_congested {
             // Stores that are lent do not count. A long script may have them, and clients must be able to kill it.

@@ -107,6 +107,8 @@ impl DumpFiles {
             outdated_since: files
                 .is_outdated(Kind::Rdb)
                 .then(|| saved_at.unwrap_or(started_at).min(started_at)),
+            has_current_append_only_files: files.has_current_append_only_files()
+                && !config.is_cluster_member(),
             parameters: vec![
                 ("dir", files.directory.display().to_string()),
                 ("dbfilename", settings.snapshot_name().to_owned()),
@@ -121,6 +123,14 @@ impl DumpFiles {
     fn is_outdated(&self, kind: Kind) -> bool {
         self.record()
             .is_some_and(|record| record.is_outdated(kind) || record.may_lack_writes(OwnLog(&self.directory)))
+    }
+
+    fn has_current_append_only_files(&self) -> bool {
+        let was_kept = self.record().is_some_and(|record| record.was_append_only);
+        let parts = self.find(Kind::AppendOnly).and_then(|file| file.parts().ok());
+        was_kept
+            && !self.is_outdated(Kind::AppendOnly)
+            && parts.is_some_and(|parts| parts.iter().all(|path| path.exists()))
     }
 
     /// Errors are ignored, because a full disk must not prevent a start. The next dump writes the record or fails.

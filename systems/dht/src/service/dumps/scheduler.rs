@@ -107,8 +107,12 @@ impl Scheduler {
         let now = cx.wall_time();
         let age_of = |time: WallTime| Duration::from_millis(now.millis().saturating_sub(time.millis()));
         self.age = (age_of(self.settings.outdated_since.unwrap_or(now)), cx.now());
-        // The files may lack writes of the log, and after a crash they may end within a command.
-        self.request_rewrite(Urgency::Routine, cx);
+        // Current files count as just rewritten. They stay until the first write, so a server that only reads leaves those of Redis alone.
+        if self.settings.has_current_append_only_files {
+            self.rewrites.on_ended(cx.now(), Duration::ZERO, None);
+        } else {
+            self.request_rewrite(Urgency::Routine, cx);
+        }
     }
 
     /// Returns the writer of the dump in progress.
@@ -138,6 +142,9 @@ impl Scheduler {
                 self.stop_cause = StopCause::Command { saves: is_nosave.then_some(false) }
             }
             DumpRequest::Unsaved(changes) => self.unsaved[core.index()] = changes,
+            // After a dump, the appender finds out whether the files are outdated.
+            DumpRequest::FirstChange if self.last_number > 0 => {}
+            DumpRequest::FirstChange => self.request_rewrite(Urgency::Routine, cx),
             DumpRequest::SetIntervals(intervals) => {
                 engine.outbox.announce_dump(&DumpEvent::Intervals(intervals.clone()));
                 self.settings.intervals = intervals;

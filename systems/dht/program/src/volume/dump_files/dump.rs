@@ -221,6 +221,10 @@ impl Dump {
 
     fn replace_files(&mut self, fingerprint: &str, tail: &mut Tail) -> io::Result<()> {
         let (files, plan) = (self.files.clone(), self.plan);
+        if plan.is_automatic_rewrite {
+            // An operator may have restored the files while the dump was written.
+            self.replaces_append_only_files()?;
+        }
         self.check_unused()?;
         let [has_own_rdb, has_own_base] = [Kind::Rdb, Kind::AppendOnly].map(|kind| files.has_own_dump(kind));
         files.change_record(|record| {
