@@ -6,6 +6,8 @@ import threading
 from collections.abc import Iterator
 
 import pytest
+from support.certificates import Authority
+from support.ports import claim
 from support.programs import DHT
 from support.redis_server import Redis
 from support.resp import Closed, Error, Wire, decoded, encoded
@@ -16,7 +18,7 @@ from dht.cluster.replicas import Cluster, ask
 from dht.contents import ask_all
 from dht.replicaof import Address, await_error, await_same_offset, follow, info
 from dht.server import Server
-from dht.workload import FUTURE_MS, check_same
+from dht.workload import FUTURE_MS, check_same, run
 
 VALUE = "v" * 100_000
 
@@ -73,6 +75,69 @@ def test_a_configured_replica_logs_in_and_is_reported(reference, tmp_path):
         until(lambda: info(dht.resp)["connected_slaves"] == "0", "the end of the link")
 
 
+def test_info_has_the_fields_of_redis_with_and_without_a_replica(server):
+    with Redis() as redis:
+        fields = info(redis.resp).keys()
+        assert info(server.resp).keys() == fields
+        follow(redis.resp, server.resp)
+        assert info(server.resp).keys() == fields | {"slave0"}
+
+
+def test_only_a_user_with_the_right_is_a_replica(server):
+    run(server.resp, [["ACL", "SETUSER", "copy", "on", "nopass", "~*", "+@all", "-psync"]])
+    with Wire(server.resp) as wire:
+        assert wire.ask("AUTH", "copy", "any") == b"+OK\r\n"
+        begin_psync(wire)
+        assert wire.reply().startswith(b"-NOPERM ")
+        run(server.resp, [["ACL", "SETUSER", "copy", "+psync"]])
+        begin_psync(wire)
+        until(lambda: info(server.resp)["connected_slaves"] == "1", "the replica")
+        run(server.resp, [["ACL", "DELUSER", "copy"]])
+        until(lambda: info(server.resp)["connected_slaves"] == "0", "the end of the link")
+
+
+def test_a_pause_holds_the_writes_of_a_replica_but_not_its_acknowledgements(server):
+    with Wire(server.resp) as replica:
+        begin_psync(replica)
+        until(lambda: "send_bulk" in info(server.resp).get("slave0", ""), "the snapshot")
+        run(server.resp, [["CLIENT", "PAUSE", 600_000, "WRITE"]])
+        replica.send(b"REPLCONF ACK 1\r\nSET late 1\r\n")
+        until(lambda: "online" in info(server.resp)["slave0"], "the acknowledgement")
+        assert ask(server.resp, "GET", "late") is None
+
+
+@pytest.mark.parametrize("durability", ["batch", "write"])
+def test_a_replica_with_tls_passes_on_a_value_that_exceeds_the_backlog(tmp_path, durability):
+    authority = Authority()
+    pair = authority.issue("server")
+    files = {"tls-cert-file": pair.cert, "tls-key-file": pair.key, "tls-ca-cert-file": authority.cert}
+    port = claim()
+    options = ["--data", tmp_path, "--durability", durability, "--spread", "always", "--tls-port", port]
+    with (
+        Server(*options, *(word for name, path in files.items() for word in (f"--{name}", path))) as dht,
+        Redis(replicaof=f"127.0.0.1 {port}", tls_replication="yes", repl_diskless_sync_delay=0, **files) as redis,
+    ):
+        await_same_offset(redis.resp, dht.resp)
+        with replica_of(redis.resp) as chained:
+            run(dht.resp, [["SELECT", 2], ["SET", "large", VALUE * 30]])
+            await_same_offset(chained.resp, dht.resp)
+            check_same(dht.resp, chained.resp, durability)
+        assert syncs(dht.resp) == (1, 0)
+
+
+@pytest.mark.parametrize("change", ["FLUSHALL, SET 1 new", "MOVE 1 1, RENAME 2 3, COPY 4 5 REPLACE, SWAPDB 0 1, DEL 1"])
+def test_databases_may_change_during_the_snapshot(change):
+    with Server("--spread", "always") as dht, Redis(hz=100, repl_diskless_load="swapdb", key_load_delay=3000) as redis:
+        run(dht.resp, [["SET", number, VALUE] for number in range(250)])
+        ask(redis.resp, "REPLICAOF", *dht.resp)
+        until(lambda: syncs(dht.resp) == (1, 0), "the snapshot")
+        with frozen(redis.process):
+            run(dht.resp, [command.split() for command in change.split(",")])
+        await_same_offset(redis.resp, dht.resp)
+        check_same(dht.resp, redis.resp, change)
+        assert syncs(dht.resp) == (1, 0)
+
+
 def test_wait_counts_only_the_replicas_that_have_the_write(server, redis_7_4):
     with (
         replica_of(server.resp) as first,
@@ -106,7 +171,7 @@ def test_an_idle_link_has_pings_and_a_silent_replica_is_closed():
         assert syncs(dht.resp) == (1, 0)
         with frozen(redis.process):
             ask(dht.resp, "CONFIG", "SET", "repl-timeout", 1, "repl-backlog-ttl", 1)
-            until(lambda: "repl_backlog_active" not in info(dht.resp), "the end of the stream")
+            until(lambda: info(dht.resp)["repl_backlog_active"] == "0", "the end of the stream")
             assert "repl-timeout" in dht.log()
             ask(dht.resp, "CONFIG", "SET", "repl-timeout", 60)
             ask(dht.resp, "SET", "unrecorded", 1)

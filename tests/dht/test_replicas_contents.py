@@ -1,6 +1,6 @@
 """Checks that Redis and Valkey have exactly the data of the dht that they follow, after the episodes of workload.py.
 
---full runs more seeds.
+--full runs more seeds. The tests with `short` in their names have only a few families of commands, so that CI can run them.
 """
 
 import contextlib
@@ -12,11 +12,14 @@ from support.timeouts import SLOW_ELECTIONS
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster, ask
+from dht.compare.all_requests import FAMILIES
 from dht.replicaof import await_same_offset, follow, info
 from dht.server import Server
 from dht.workload import check_same, commands_of, episodes
 
+VALKEY = ("valkey-server", "9.1.0")
 FULL_ROUNDS = 10
+FEW_FAMILIES = ["stream", "script"]
 
 
 def disturb(number, replica, primary):
@@ -28,21 +31,48 @@ def disturb(number, replica, primary):
         ask(replica, "REPLICAOF", *primary)
 
 
-@pytest.mark.parametrize("durability", ["memory", "sync"])
-def test_a_replica_of_a_node_with_16_threads_has_its_data(reference, durability, tmp_path, monkeypatch, full):
+def check_with_16_threads(program, durability, folder, monkeypatch, rounds, families):
     monkeypatch.setenv("RINGWISE_TEST_CPUS", "16")
-    options = ["--data", tmp_path, "--durability", durability, "--spread", "always", "--repl-backlog-size", "64mb"]
-    with Server(*options) as dht, Redis(reference.program, hz=100) as redis:
+    options = ["--data", folder, "--durability", durability, "--spread", "always", "--repl-backlog-size", "64mb"]
+    with Server(*options) as dht, Redis(program, hz=100) as redis:
         follow(redis.resp, dht.resp)
-        for seed in range(FULL_ROUNDS if full else 1):
-            for number, episode in enumerate(episodes(dht.resp, commands_of(redis.resp), seed)):
+        for seed in range(rounds):
+            for number, episode in enumerate(episodes(dht.resp, commands_of(redis.resp), seed, families)):
                 await_same_offset(redis.resp, dht.resp)
                 check_same(dht.resp, redis.resp, episode)
                 disturb(number, redis.resp, dht.resp)
         assert info(dht.resp, "stats")["sync_partial_ok"] != "0"
+        # A new snapshot would hide a change that cannot be translated.
+        assert "Redis has no commands" not in dht.log()
 
 
-@pytest.mark.parametrize("reference", [("valkey-server", "9.1.0")], indirect=True)
+@pytest.mark.parametrize("durability", ["memory", "sync"])
+def test_a_replica_of_a_node_with_16_threads_has_its_data(reference, durability, tmp_path, monkeypatch, full):
+    check_with_16_threads(reference.program, durability, tmp_path, monkeypatch, FULL_ROUNDS if full else 1, FAMILIES)
+
+
+def test_redis_has_the_data_of_16_threads_after_a_short_workload(redis_7_4, tmp_path, monkeypatch):
+    check_with_16_threads(redis_7_4, "sync", tmp_path, monkeypatch, 1, FEW_FAMILIES)
+
+
+@pytest.mark.parametrize("reference", [VALKEY], ids=["valkey"], indirect=True)
+def test_valkey_has_the_data_after_a_short_workload_with_a_failover(reference):
+    with Cluster(DHT, *SLOW_ELECTIONS, "--spread", "always") as cluster, Redis(reference.program, hz=100) as valkey:
+        leader = cluster.form()
+        node = cluster.followers()[0]
+        primary = cluster.addresses[node]
+        follow(valkey.resp, primary)
+        for number, episode in enumerate(episodes(primary, commands_of(valkey.resp), families=FEW_FAMILIES)):
+            await_copy(cluster, node, valkey.resp, episode)
+            check_same(cluster.addresses[leader], valkey.resp, episode)
+            if number == 0:
+                cluster.kill(leader)
+                cluster.leader()
+                cluster.transfer(leader := node)
+        assert info(primary, "stats")["sync_full"] == "1"
+
+
+@pytest.mark.parametrize("reference", [VALKEY], indirect=True)
 def test_the_replicas_of_all_nodes_have_the_data_through_failovers(reference, redis_7_4, monkeypatch, full):
     monkeypatch.setenv("RINGWISE_TEST_CPUS", "4")
     with Cluster(DHT, *SLOW_ELECTIONS, "--spread", "always") as cluster, contextlib.ExitStack() as stack:

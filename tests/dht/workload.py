@@ -5,7 +5,7 @@ After each of the `episodes`, let the other server load the append-only files or
 
 import random
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from support.resp import Error, Wire, decoded, encoded
@@ -120,7 +120,9 @@ def evict(address: Address) -> None:
     run(address, [["CONFIG", "SET", "maxmemory", 0]])
 
 
-def episodes(address: Address, known: set[str], seed: int = 0) -> Iterator[str]:
+def episodes(
+    address: Address, known: set[str], seed: int = 0, families: Iterable[str] = all_requests.FAMILIES
+) -> Iterator[str]:
     """Writes to the dht at `address`, and yields a name after each episode. The server is idle at that time.
 
     `known` has the commands of the server that must load the data. Without those for expiring fields or for idempotent
@@ -128,7 +130,7 @@ def episodes(address: Address, known: set[str], seed: int = 0) -> Iterator[str]:
     """
     names = usable_names(known)
     with ThreadPoolExecutor(CLIENTS) as pool:
-        for family in all_requests.FAMILIES:
+        for family in families:
             seeds = [f"{family} {seed} {client}" for client in range(CLIENTS)]
             for client in [pool.submit(write_randomly, address, each, family, names) for each in seeds]:
                 client.result()

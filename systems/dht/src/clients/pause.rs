@@ -35,8 +35,9 @@ impl Clients {
     /// Makes a client wait if the current pause applies to its next request. Returns whether the client must wait.
     #[inline]
     pub(crate) fn wait_if_paused(&mut self, session: &mut Session, is_write: bool) -> bool {
+        // A replica goes on acknowledging its offset, which is no write.
         let is_paused = self.pause.is_some_and(|pause| {
-            (pause.is_all || is_write) && !session.must_authenticate() && !session.info.is_replica
+            (is_write || (pause.is_all && !session.info.is_replica)) && !session.must_authenticate()
         });
         if is_paused {
             self.begin_wait_for(session, Awaited::EndOfPause, Default::default());

@@ -6,6 +6,7 @@
 
 mod abilities;
 mod admission;
+mod closing;
 mod link;
 mod stream;
 mod waits;
@@ -23,6 +24,7 @@ use crate::stats::replicas::{ReplicasStatus, StreamStatus, SyncCounters};
 use crate::timer::Timer;
 use abilities::{Abilities, Identity};
 pub(super) use admission::postpone_psync;
+use closing::Closing;
 use core::time::Duration;
 use data_encoding::HEXLOWER;
 use dht_data::commands::server_command::{Acknowledged, ReplyMode};
@@ -37,8 +39,6 @@ use waits::Waits;
 
 /// The interval of the checks for timeouts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A shutdown waits at most this long until the replicas have acknowledged the last write.
-const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct Replicas {
@@ -55,8 +55,7 @@ pub(super) struct Replicas {
     pinged_at: Instant,
     /// The last time at which the stream had a replica.
     used_at: Instant,
-    /// During a shutdown, the time at which the links are closed, and the last write whose acknowledgement has been requested.
-    closing: Option<(Instant, u64)>,
+    closing: Option<Closing>,
     run_id: [u8; 20],
     warn: Option<fn(&str)>,
     last_warning: String,
@@ -106,6 +105,7 @@ impl Replicas {
     fn begin_snapshot(&mut self, replica: &Identity, engine: &mut Engine, cx: &mut impl DhtContext) -> Phase {
         self.last_export += 1;
         if self.stream.is_none() {
+            // The ID must differ from those of all earlier streams, including those of an earlier run with the same run ID.
             let mut id = self.run_id;
             let distinction = [self.last_export, cx.wall_time().micros()].map(u64::to_le_bytes);
             id.iter_mut().zip(distinction.as_flattened()).for_each(|(byte, other)| *byte ^= other);
@@ -195,10 +195,8 @@ impl Replicas {
             self.on_event(event, clients, engine, cx);
         }
         self.answer_waits(engine, cx);
-        if let (Some(stream), Some((_, requested))) = (&mut self.stream, &mut self.closing)
-            && core::mem::replace(requested, stream.last_write()) < stream.last_write()
-        {
-            stream.add(GETACK);
+        if let (Some(stream), Some(closing)) = (&mut self.stream, &mut self.closing) {
+            closing.request_acknowledgements(stream);
         }
         for index in (0..self.links.len()).rev() {
             self.serve(index, clients, engine, cx);
@@ -288,7 +286,7 @@ impl Replicas {
                 self.close(index, cause.or(Some("this node cannot reach a leader")), clients, engine, cx);
             }
         }
-        if self.closing.is_some_and(|(at, _)| at <= cx.now()) {
+        if self.closing.is_some_and(|closing| closing.deadline <= cx.now()) {
             self.end_stream(
                 Some("it has not acknowledged the last write before the shutdown"),
                 clients,
@@ -301,104 +299,16 @@ impl Replicas {
         } else if !ttl.is_zero() && cx.now().since(self.used_at) > ttl {
             self.end_stream(None, clients, engine, cx);
         }
-        let Some(stream) = &mut self.stream else { return engine.leave_feed(Reader::Replicas) };
+        let Some(stream) = &mut self.stream else {
+            engine.leave_feed(Reader::Replicas);
+            // A feed without readers drops its events, and `forward` is no longer called, so nothing else would end the waits for them.
+            return self.answer_waits(engine, cx);
+        };
         if !self.links.is_empty() && cx.now().since(self.pinged_at) >= period {
             self.pinged_at = cx.now();
             stream.add(PING);
         }
         cx.set_timer(Timer::Replicas.id(), CHECK_INTERVAL);
-    }
-
-    /// Keeps only the replicas that are online. They get the remaining writes.
-    pub(super) fn shut_down(
-        &mut self,
-        by: Instant,
-        clients: &mut Clients,
-        engine: &mut Engine,
-        cx: &mut impl DhtContext,
-    ) {
-        self.closing = Some((cx.now() + SHUTDOWN_WAIT_MAX.min(by.since(cx.now()) / 2), 0));
-        while let Some(index) = self.links.iter().position(|link| !link.is_online()) {
-            self.close(index, None, clients, engine, cx);
-        }
-    }
-
-    /// Whether a replica has yet to acknowledge a write.
-    #[inline]
-    pub(super) fn are_behind(&self, engine: &Engine) -> bool {
-        self.links.iter().any(|link| {
-            engine.has_uncommitted_writes()
-                || self.stream.as_ref().is_some_and(|stream| link.acknowledged.applied < stream.last_write())
-        })
-    }
-
-    /// Closes all links. The timer then leaves the feed, unless a new stream has begun.
-    fn end_stream(
-        &mut self,
-        cause: Option<&str>,
-        clients: &mut Clients,
-        engine: &mut Engine,
-        cx: &mut impl DhtContext,
-    ) {
-        while !self.links.is_empty() {
-            self.close(0, cause, clients, engine, cx);
-        }
-        self.ended_at = self.stream.take().map_or(self.ended_at, |stream| stream.end());
-    }
-
-    /// Answers the PSYNC of a link that is preparing with an error.
-    fn refuse(
-        &mut self,
-        index: usize,
-        code: &str,
-        cause: &str,
-        clients: &mut Clients,
-        engine: &mut Engine,
-        cx: &mut impl DhtContext,
-    ) {
-        let conn = self.remove(index, Some(cause), engine, cx);
-        clients.send_raw(
-            conn,
-            [Piece::Bytes(format!("-{code} dht refuses this replica, because {cause}\r\n").as_bytes())],
-            cx,
-        );
-        clients.close_matching(|session| session.conn == conn, cx);
-    }
-
-    fn close(
-        &mut self,
-        index: usize,
-        cause: Option<&str>,
-        clients: &mut Clients,
-        engine: &mut Engine,
-        cx: &mut impl DhtContext,
-    ) {
-        let conn = self.remove(index, cause, engine, cx);
-        clients.abort(conn, cx);
-    }
-
-    /// Forgets a link, and logs the `cause` unless that repeats the last warning. A replica tries again every second.
-    fn remove(
-        &mut self,
-        index: usize,
-        cause: Option<&str>,
-        engine: &mut Engine,
-        cx: &mut impl DhtContext,
-    ) -> ConnId {
-        let link = self.links.remove(index);
-        if let Some(id) = link.export() {
-            engine.feed.forget(id);
-            end_export(id, cx);
-        }
-        self.waits.has_news = true;
-        if let Some((warn, cause)) = self.warn.zip(cause) {
-            let warning = format!("closed the replica {}: {cause}", link.identity);
-            if warning != self.last_warning {
-                warn(&warning);
-                self.last_warning = warning;
-            }
-        }
-        link.conn
     }
 
     pub(super) fn status(&self, engine: &Engine) -> ReplicasStatus {
@@ -407,10 +317,10 @@ impl Replicas {
             start: stream.start(),
             end: stream.end(),
             has_uncommitted: engine.has_uncommitted_writes(),
-            backlog_size: backlog_size(engine),
         });
         ReplicasStatus {
             stream,
+            backlog_size: backlog_size(engine),
             replicas: self.links.iter().map(Link::status).collect(),
             counters: self.counters,
         }

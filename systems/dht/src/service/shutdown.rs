@@ -21,7 +21,8 @@ pub(super) enum Shutdown {
     },
     /// This core's clients make no more changes, and the sequencer has been notified.
     Drained,
-    /// All cores have drained, and the data are safe. Clients may still have to read replies, and core 0 completes the last dump and the replicas.
+    /// All cores have drained, and the data are safe. Clients may still have to read replies. Core 0 writes the last dump, and waits until
+    /// the replicas have the last write.
     Stopped,
     Complete,
 }

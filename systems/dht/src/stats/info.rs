@@ -322,7 +322,7 @@ fn cpu(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
 
 fn replication(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     let view = cores.iter().find_map(|stats| stats.view.as_ref()).map(|view| view.for_client(info.is_tls));
-    let mut lines = info_lines(view.as_deref(), &replicas_of(cores));
+    let mut lines = info_lines(view.as_deref(), &replicas_of(cores), &HEXLOWER.encode(&info.host.run_id));
     cores.iter().flat_map(|stats| &stats.replicaof).for_each(|status| status.amend_info(&mut lines));
     for field in lines {
         let _ = write!(text, "{field}\r\n");

@@ -5,6 +5,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicasStatus {
     pub(crate) stream: Option<StreamStatus>,
+    pub(crate) backlog_size: u64,
     pub(crate) replicas: Vec<ReplicaStatus>,
     pub(crate) counters: SyncCounters,
 }
@@ -17,7 +18,6 @@ pub struct StreamStatus {
     pub(crate) end: u64,
     /// Whether writes have been executed that the stream does not have yet.
     pub(crate) has_uncommitted: bool,
-    pub(crate) backlog_size: u64,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -49,13 +49,19 @@ impl StreamStatus {
     pub(super) fn offset(&self) -> u64 {
         self.end + u64::from(self.has_uncommitted)
     }
+}
 
-    pub(super) fn backlog_lines(&self) -> [String; 4] {
+impl ReplicasStatus {
+    /// Returns the lines of INFO about the offsets from which a replica can continue. No stream continues an earlier one.
+    pub(super) fn backlog_lines(&self) -> [String; 6] {
+        let stream = self.stream.as_ref();
         [
-            "repl_backlog_active:1".to_owned(),
+            format!("master_replid2:{:040}", 0),
+            "second_repl_offset:-1".to_owned(),
+            format!("repl_backlog_active:{}", u8::from(stream.is_some())),
             format!("repl_backlog_size:{}", self.backlog_size),
-            format!("repl_backlog_first_byte_offset:{}", self.start + 1),
-            format!("repl_backlog_histlen:{}", self.end - self.start),
+            format!("repl_backlog_first_byte_offset:{}", stream.map_or(0, |stream| stream.start + 1)),
+            format!("repl_backlog_histlen:{}", stream.map_or(0, |stream| stream.end - stream.start)),
         ]
     }
 }

@@ -82,8 +82,8 @@ pub(crate) fn write_role(view: Option<&View>, status: &ReplicasStatus, into: &mu
     }
 }
 
-/// Returns the lines of INFO's section `replication`.
-pub(crate) fn info_lines(view: Option<&View>, status: &ReplicasStatus) -> Vec<String> {
+/// Returns the lines of INFO's section `replication`. A lone node without a stream reports `own_run_id` as its replication ID.
+pub(crate) fn info_lines(view: Option<&View>, status: &ReplicasStatus, own_run_id: &str) -> Vec<String> {
     let mut lines = vec![format!("role:{}", role(view))];
     if let Some(view) = view.filter(|view| !view.is_leader()) {
         let (host, port) = leader_address(view);
@@ -107,9 +107,9 @@ pub(crate) fn info_lines(view: Option<&View>, status: &ReplicasStatus) -> Vec<St
     );
     lines.push("master_failover_state:no-failover".to_owned());
     let id = status.stream.as_ref().map(|stream| stream.id.clone()).or(view.map(|view| run_id(view.cluster)));
-    lines.extend(id.map(|id| format!("master_replid:{id}")));
+    lines.push(format!("master_replid:{}", id.as_deref().unwrap_or(own_run_id)));
     lines.push(format!("master_repl_offset:{}", own_offset(view, status)));
-    lines.extend(status.stream.iter().flat_map(StreamStatus::backlog_lines));
+    lines.extend(status.backlog_lines());
     if let Some(View { node, term, elections, .. }) = view {
         lines.extend([
             format!("raft_node:{node}"),

@@ -152,7 +152,7 @@ impl Link {
         let heard_at = clients.get(self.conn)?.last_request_at;
         self.active_at = if is_excused { now } else { self.active_at.max(heard_at) };
         self.silent_seconds = now.since(self.active_at).as_secs();
-        let is_over = (1..self.lag(stream)).contains(&limit.soft);
+        let is_over = limit.soft > 0 && self.lag(stream) > limit.soft;
         self.over_soft_limit_since = is_over.then(|| self.over_soft_limit_since.unwrap_or(now));
         if self
             .over_soft_limit_since

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    /// The core and the number of each wait whose writes have yet to be committed, after the count of the feed's events that precede it.
-    /// A core has one entry for each such count.
+    /// The waits whose writes have yet to be committed. An entry has the number of the feed's events that precede a wait, its core, and its
+    /// number. Of the waits of one core that follow the same events, only the last one has an entry.
     pending: VecDeque<(u64, CoreId, u64)>,
     /// The cores that get reports, each with the number of its last wait whose writes are in the stream.
     cores: BTreeMap<CoreId, u64>,
