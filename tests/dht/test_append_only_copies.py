@@ -1,10 +1,12 @@
 """With `appendonly yes`, a backup job copies `appendonlydir`. Redis must find the data of dht in that copy."""
 
 import contextlib
+import ctypes
 import fcntl
 import itertools
 import shutil
 import signal
+import struct
 import time
 
 import pytest
@@ -218,6 +220,29 @@ def test_a_stalled_file_delays_no_write_and_is_replaced(tmp_path):
     # The server has dropped the writes that exceeded its queue, so it must rewrite the file.
     folders = (tmp_path / str(attempt) for attempt in itertools.count())
     until(lambda: base_of(volume).stat().st_size < 1_000_000 and in_copy(volume, next(folders)) == b"current", "a copy")
+
+
+def test_the_files_catch_up_in_large_appends(tmp_path):
+    """At most one append begins per turn, so small appends would fall ever further behind a busy server."""
+    volume = Volume(tmp_path / "data", *SETTINGS, "--auto-aof-rewrite-percentage", 0, own_options=()).start().settle()
+    with counting_appends(base_of(volume)) as count:
+        with base_of(volume).open() as base, ignoring(signal.SIGIO):
+            fcntl.fcntl(base, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+            for _ in range(20):
+                volume.write("SET", "filler", "v" * 1_100_000)
+        await_append(volume)
+        assert 1 < count() <= 4
+
+
+@contextlib.contextmanager
+def counting_appends(path):
+    """Yields a function that returns how often the file has been closed after writing."""
+    libc = ctypes.CDLL(None)
+    # The kernel merges equal events that follow each other, so the watch also reports each opening.
+    close_write, opening = 0x8, 0x20
+    with open(libc.inotify_init1(0), "rb", buffering=0) as watch:
+        assert libc.inotify_add_watch(watch.fileno(), bytes(path), close_write | opening) >= 0
+        yield lambda: sum(mask == close_write for _, mask, _, _ in struct.iter_unpack("iIII", watch.read(1 << 20)))
 
 
 @contextlib.contextmanager

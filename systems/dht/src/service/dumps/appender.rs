@@ -19,6 +19,9 @@ pub(in crate::service) const APPEND_WORK: Ticket = Ticket(4);
 /// Effects are collected for this long, or until they have `APPEND_BYTES` bytes, so that a busy server seldom wakes the pool thread.
 const APPEND_DELAY: Duration = Duration::from_millis(50);
 const APPEND_BYTES: usize = 1024 * 1024;
+/// An append takes no further effects once it has this many bytes. At most one append begins per turn, so the appender can catch up only if
+/// this is more than a busy turn commits.
+const APPEND_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The state of the files after an append.
 #[derive(Debug)]
@@ -64,7 +67,9 @@ impl Appender {
     /// Takes new events from the feed, and begins an append if one is due.
     #[inline]
     pub(in crate::service) fn advance(&mut self, feed: &mut Feed, cx: &mut impl DhtContext) {
-        while self.event_bytes < APPEND_BYTES
+        // While an append is in progress, the effects wait in the feed, where they count towards its limit.
+        let bytes_max = if self.cursor.is_some() { APPEND_BYTES_MAX } else { APPEND_BYTES };
+        while self.event_bytes < bytes_max
             && let Some(event) = feed.next(Reader::AppendOnly)
         {
             self.event_bytes += event.bytes();
