@@ -216,6 +216,14 @@ def test_a_replica_has_all_data_or_is_refused_with_the_cause(server, reference, 
         check_same(server.resp, redis.resp, cause)
 
 
+def test_a_snapshot_has_the_encoding_of_streams_that_the_replica_expects(server, reference):
+    """Redis 8.8 and Valkey 9.1 have changed it for two of these lengths."""
+    lengths = [125, 2**14 - 7, 2**14 - 6, 2**14 - 5, 2**21 - 6]
+    run(server.resp, [["XADD", length, "*", "body", "x" * length] for length in lengths])
+    with replica_of(server.resp, reference.program, sanitize_dump_payload="yes") as redis:
+        check_same(server.resp, redis.resp, "the snapshot")
+
+
 def test_a_write_reaches_no_replica_before_a_majority_has_it():
     with Cluster(DHT, *STABLE_ELECTIONS) as cluster:
         leader = cluster.form()

@@ -5,4 +5,4 @@ mod lzf;
 pub mod read;
 pub mod write;
 
-pub use format::{DUMP_FIELD, Dialect, crc64};
+pub use format::{DUMP_FIELD, crc64};

@@ -17,10 +17,8 @@ use dht_data::keyspace::snapshot::Output as _;
 use dht_data::keyspace::snapshot::Snapshot;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
-use dht_data::rdb::Dialect;
 use dht_data::rdb::write::file::version_for;
-use dht_data::rdb::write::{LargeKeyWriter, encode_libraries, write_entry, write_entry_for};
-use state::Entry;
+use dht_data::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
 use std::sync::Arc;
 
 /// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.
@@ -69,12 +67,13 @@ impl Exports {
         }
         let limits = backlog_limits(id, limits, stores.len());
         let pressure = Pressure::default();
-        let encode: fn(&Entry<'_>, &mut Vec<u8>) = match dialect_of(id) {
-            Dialect::Redis => write_entry,
-            Dialect::Valkey => |entry, into| write_entry_for(Dialect::Valkey, entry, into),
-        };
         for store in &mut stores {
-            store.exports.push(Snapshot::new(Backlog::new(id, encode, limits.clone(), pressure.clone())));
+            store.exports.push(Snapshot::new(Backlog::new(
+                id,
+                write_entry,
+                limits.clone(),
+                pressure.clone(),
+            )));
         }
         ExportPart::Began {
             version: version_for(stores.iter().map(|store| &**store)),
@@ -152,7 +151,7 @@ impl Exports {
         let remaining = if export.output.bytes() > 0 || export.output.has_overflowed {
             Remaining::Keys
         } else if let Some(key) = export.output.take_large() {
-            self.writers.push((id, LargeKeyWriter::new(key, dialect_of(id))));
+            self.writers.push((id, LargeKeyWriter::new(key, id.encodings())));
             Remaining::RestOfKey
         } else if export.has_scanned_all() {
             Remaining::Nothing
@@ -168,10 +167,6 @@ impl Exports {
             .filter_map(|(_, writer)| writer.into_key().into_object())
             .for_each(|object| store.discard(object));
     }
-}
-
-fn dialect_of(id: ExportId) -> Dialect {
-    if id.is_for_valkey() { Dialect::Valkey } else { Dialect::Redis }
 }
 
 /// Returns the limits for one of `stores` stores.

@@ -13,6 +13,7 @@ use crate::log::replicated::Placement;
 use core::fmt::NumBuffer;
 use dht_data::keyspace::databases::visit_slot;
 pub use dht_data::keyspace::effect::translation::StreamRequests;
+use dht_data::keyspace::export::Encodings;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
 use dht_data::rdb::write::file::{FileWriter, version_for};
@@ -158,7 +159,7 @@ impl Restored {
                 && entry.expiry.is_none_or(|expiry| expiry > now)
             {
                 bytes.clear();
-                write_entry(entry, &mut bytes);
+                write_entry(entry, Encodings::default(), &mut bytes);
                 keys = write(&file.add(database, &bytes)).and_then(|()| write(&bytes)).map(|()| count + 1);
             }
             keys.is_ok()

@@ -30,7 +30,6 @@ use data_encoding::HEXLOWER;
 use dht_data::commands::server_command::{Acknowledged, ReplyMode};
 use dht_data::keyspace::export::ExportId;
 use dht_data::protocol::errors::Result;
-use dht_data::rdb::Dialect;
 use dht_data::rdb::write::file::{requirement_of, version_of};
 use link::{LAGS, Link, Phase};
 use machine::{ConnId, CoreId, Instant, Piece};
@@ -105,7 +104,7 @@ impl Replicas {
     fn begin_snapshot(&mut self, replica: &Identity, engine: &mut Engine, cx: &mut impl DhtContext) -> Phase {
         self.last_export += 1;
         if self.stream.is_none() {
-            // The ID must differ from those of all earlier streams, including those of an earlier run with the same run ID.
+            // The ID must differ from those of all earlier streams of any run.
             let mut id = self.run_id;
             let distinction = [self.last_export, cx.wall_time().micros()].map(u64::to_le_bytes);
             id.iter_mut().zip(distinction.as_flattened()).for_each(|(byte, other)| *byte ^= other);
@@ -113,7 +112,7 @@ impl Replicas {
             (self.pinged_at, self.used_at) = (cx.now(), cx.now());
             cx.set_timer(Timer::Replicas.id(), CHECK_INTERVAL);
         }
-        let id = ExportId::of_replica(cx.core(), self.last_export, replica.dialect == Dialect::Valkey);
+        let id = ExportId::of_replica(cx.core(), self.last_export, replica.encodings);
         engine.export_with_feed(Reader::Replicas, id);
         Phase::Preparing { transfer: RdbTransfer::new(id, cx), header: Vec::new() }
     }
@@ -141,7 +140,8 @@ impl Replicas {
                     return self.refuse(index, "ERR", &cause, clients, engine, cx);
                 };
                 link.supports = claimed;
-                *header = transfer.begin(version_of(claimed, link.identity.dialect), &libraries, holders, cx);
+                *header =
+                    transfer.begin(version_of(claimed, link.identity.encodings), &libraries, holders, cx);
             }
             (ExportPart::Keys { chunks, remaining }, Phase::Sending { transfer, is_pulling }) => {
                 *is_pulling = false;

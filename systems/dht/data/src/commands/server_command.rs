@@ -266,8 +266,8 @@ pub struct SyncOptions {
     /// `ip-address` and `listening-port`: the address at which a replica serves its clients.
     pub host: Option<String>,
     pub port: Option<u16>,
-    /// `version`: the major version of a Valkey. Redis does not send this option.
-    pub valkey_version: Option<u32>,
+    /// `version`: the major and the minor version of a Valkey. Redis does not send this option.
+    pub valkey_version: Option<(u32, u32)>,
     /// `capa rdb-channel-repl`, which Redis sends from version 8 on.
     pub is_redis_8: bool,
     /// `capa dht-ID`: the replica is a dht. The number is the ID of its cluster, or 0.

@@ -63,8 +63,9 @@ pub(super) fn replconf(args: Args<'_>) -> Result<ServerCommand<'_>> {
                 options.host = Some(text(value).to_owned());
             }
             b"version" => {
-                let major = text(value).split('.').next().and_then(|major| major.parse().ok());
-                options.valkey_version = Some(major.ok_or("ERR Unrecognized version format")?);
+                let mut numbers = text(value).split('.').map_while(|number| number.parse().ok());
+                let version = numbers.next().zip(numbers.next());
+                options.valkey_version = Some(version.ok_or("ERR Unrecognized version format")?);
             }
             // Every snapshot is uncompressed, and a replica may ignore its checksum.
             b"rdb-no-compress" | b"rdb-no-checksum" => {}

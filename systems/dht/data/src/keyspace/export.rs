@@ -20,6 +20,15 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// A large collection counts as at most this many bytes, because its copy shares all unchanged chunks with the stored value.
 const COLLECTION_BYTES_MAX: usize = 1024 * 1024;
 
+/// The encodings that the reader of an export expects, where servers disagree. The default is that of the latest Redis.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Encodings {
+    /// Hashes with expiring fields have the format of Valkey 9.
+    pub has_valkey_hashes: bool,
+    /// Listpacks have the format of Redis before 8.8 and Valkey before 9.1, which differs for elements of three lengths.
+    pub has_old_listpacks: bool,
+}
+
 /// Identifies an export on all cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportId {
@@ -31,7 +40,8 @@ pub struct ExportId {
 impl ExportId {
     const DUMP_BIT: u64 = 1 << 63;
     const REPLICA_BIT: u64 = 1 << 62;
-    const VALKEY_BIT: u64 = 1 << 61;
+    const VALKEY_HASHES_BIT: u64 = 1 << 61;
+    const OLD_LISTPACKS_BIT: u64 = 1 << 60;
 
     /// Returns the ID of an export that the server writes to its own disk.
     pub fn of_dump(home: CoreId, number: u64) -> Self {
@@ -43,17 +53,21 @@ impl ExportId {
     }
 
     /// Returns the ID of the snapshot for a replica.
-    pub fn of_replica(home: CoreId, number: u64, is_for_valkey: bool) -> Self {
-        Self { home, number: number | Self::REPLICA_BIT | if is_for_valkey { Self::VALKEY_BIT } else { 0 } }
+    pub fn of_replica(home: CoreId, number: u64, encodings: Encodings) -> Self {
+        let hashes = if encodings.has_valkey_hashes { Self::VALKEY_HASHES_BIT } else { 0 };
+        let listpacks = if encodings.has_old_listpacks { Self::OLD_LISTPACKS_BIT } else { 0 };
+        Self { home, number: number | Self::REPLICA_BIT | hashes | listpacks }
     }
 
     pub fn is_for_replica(self) -> bool {
         self.number & Self::REPLICA_BIT != 0
     }
 
-    /// Whether the keys are encoded in Valkey's dialect.
-    pub fn is_for_valkey(self) -> bool {
-        self.number & Self::VALKEY_BIT != 0
+    pub fn encodings(self) -> Encodings {
+        Encodings {
+            has_valkey_hashes: self.number & Self::VALKEY_HASHES_BIT != 0,
+            has_old_listpacks: self.number & Self::OLD_LISTPACKS_BIT != 0,
+        }
     }
 }
 
@@ -132,7 +146,7 @@ impl LargeKey {
 #[derive(Debug)]
 pub struct Backlog {
     pub id: ExportId,
-    encode: fn(&Entry<'_>, &mut Vec<u8>),
+    encode: fn(&Entry<'_>, Encodings, &mut Vec<u8>),
     closed: VecDeque<Chunk>,
     open: [Vec<u8>; DATABASES as usize],
     /// The bytes in `closed` and `open`.
@@ -151,7 +165,7 @@ pub struct Backlog {
 impl Backlog {
     pub fn new(
         id: ExportId,
-        encode: fn(&Entry<'_>, &mut Vec<u8>),
+        encode: fn(&Entry<'_>, Encodings, &mut Vec<u8>),
         limits: BacklogLimits,
         pressure: Pressure,
     ) -> Self {
@@ -239,7 +253,7 @@ impl Output for Backlog {
         }
         let open = &mut self.open[usize::from(database)];
         let before = open.len();
-        (self.encode)(entry, open);
+        (self.encode)(entry, self.id.encodings(), open);
         let added = open.len() - before;
         self.bytes += added;
         if open.len() >= CHUNK_BYTES {

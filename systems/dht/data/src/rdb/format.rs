@@ -3,13 +3,6 @@
 /// This auxiliary field distinguishes a dump that the server has written to its own disk from a download. Redis ignores it.
 pub const DUMP_FIELD: &str = "dht-dump";
 
-/// Redis and Valkey share the format up to version 11. After that, they assign different meanings to the same numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
-    Redis,
-    Valkey,
-}
-
 /// The first byte of a value. Redis and Valkey agree on the types up to [`STREAM_3`](value_type::STREAM_3).
 pub(crate) mod value_type {
     pub(crate) const STRING: u8 = 0;

@@ -18,9 +18,8 @@ mod tests;
 mod types;
 pub mod value;
 
-use crate::rdb::Dialect;
 use crate::rdb::format::{crc64, opcode};
-use input::{Input, ReadError, invalid};
+use input::{Dialect, Input, ReadError, invalid};
 use pieces::PieceLimit;
 use std::borrow::Cow;
 use types::ValueReader;

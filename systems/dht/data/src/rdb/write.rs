@@ -9,9 +9,9 @@ pub mod file;
 mod listpack;
 mod stream;
 
-use crate::keyspace::export::LargeKey;
+use crate::keyspace::export::{Encodings, LargeKey};
 use crate::keyspace::libraries::Libraries;
-use crate::rdb::format::{Dialect, crc64, opcode, value_type};
+use crate::rdb::format::{crc64, opcode, value_type};
 use crate::values::ValueRef;
 use crate::values::element::Element;
 use crate::values::hash::HashRef;
@@ -36,7 +36,7 @@ pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
     let (kind, version) = encoding_of(value);
     let mut payload = Vec::with_capacity(PAYLOAD_CAPACITY);
     payload.push(kind);
-    write_at_once(&mut payload, async |encoder| write_value(value, encoder).await);
+    write_at_once(&mut payload, async |encoder| write_value(value, Encodings::default(), encoder).await);
     with_footer(payload, version)
 }
 
@@ -64,15 +64,9 @@ fn with_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
 }
 
 /// Appends a key with its expiry and value, in the format of an RDB file.
-pub fn write_entry(entry: &Entry<'_>, into: &mut Vec<u8>) {
-    write_entry_for(Dialect::Redis, entry, into);
-}
-
-/// Like [`write_entry`], in either dialect.
-#[inline]
-pub fn write_entry_for(dialect: Dialect, entry: &Entry<'_>, into: &mut Vec<u8>) {
+pub fn write_entry(entry: &Entry<'_>, encodings: Encodings, into: &mut Vec<u8>) {
     write_at_once(into, async |encoder| {
-        write_key(entry.key, entry.expiry, ValueRef::of(entry), dialect, encoder).await
+        write_key(entry.key, entry.expiry, ValueRef::of(entry), encodings, encoder).await
     });
 }
 
@@ -84,14 +78,14 @@ pub struct LargeKeyWriter {
 }
 
 impl LargeKeyWriter {
-    pub fn new(key: LargeKey, dialect: Dialect) -> Self {
+    pub fn new(key: LargeKey, encodings: Encodings) -> Self {
         let key = Arc::new(key);
         let output = Arc::<StepOutput>::default();
         let (shared_key, shared_output) = (Arc::clone(&key), Arc::clone(&output));
         let writer = Box::pin(async move {
             let mut bytes = Vec::new();
             let mut encoder = Encoder::new(&mut bytes, Some(&shared_output));
-            write_key(&shared_key.name, shared_key.expiry, shared_key.value(), dialect, &mut encoder).await;
+            write_key(&shared_key.name, shared_key.expiry, shared_key.value(), encodings, &mut encoder).await;
             shared_output.replace(bytes);
         });
         Self { key, output, writer: AssertUnwindSafe(writer) }
@@ -138,7 +132,7 @@ async fn write_key(
     name: &[u8],
     expiry: Option<WallTime>,
     value: ValueRef<'_>,
-    dialect: Dialect,
+    encodings: Encodings,
     encoder: &mut Encoder<'_>,
 ) {
     if let Some(expiry) = expiry {
@@ -146,19 +140,16 @@ async fn write_key(
         encoder.raw(&expiry.millis().to_le_bytes());
     }
     let (kind, _) = encoding_of(value);
-    let is_valkey_hash = dialect == Dialect::Valkey && kind == value_type::HASH_EXPIRING;
+    let is_valkey_hash = encodings.has_valkey_hashes && kind == value_type::HASH_EXPIRING;
     encoder.raw(&[if is_valkey_hash { value_type::VALKEY_HASH_EXPIRING } else { kind }]);
     encoder.string(name).await;
-    match value {
-        ValueRef::Hash(hash) if is_valkey_hash => write_hash(hash, dialect, encoder).await,
-        _ => write_value(value, encoder).await,
-    }
+    write_value(value, encodings, encoder).await;
 }
 
-async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
+async fn write_value(value: ValueRef<'_>, encodings: Encodings, encoder: &mut Encoder<'_>) {
     match value {
         ValueRef::String(string) => encoder.string(string.as_bytes()).await,
-        ValueRef::Hash(hash) => write_hash(hash, Dialect::Redis, encoder).await,
+        ValueRef::Hash(hash) => write_hash(hash, encodings, encoder).await,
         ValueRef::List(list) => {
             encoder.count(list.len());
             for element in list.iter() {
@@ -184,7 +175,7 @@ async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
                 encoder.raw(&element.score.to_le_bytes());
             }
         }
-        ValueRef::Stream(stream) => stream::write(stream, encoder).await,
+        ValueRef::Stream(stream) => stream::write(stream, encodings, encoder).await,
     }
 }
 
@@ -198,8 +189,10 @@ async fn write_element(element: Element<'_>, encoder: &mut Encoder<'_>) {
 }
 
 /// Redis has the expiry of a field before its name, relative to the earliest one. Valkey has it after the value, with -1 for none.
-async fn write_hash(hash: HashRef<'_>, dialect: Dialect, encoder: &mut Encoder<'_>) {
-    let earliest = hash.next_expiry().filter(|_| dialect == Dialect::Redis);
+async fn write_hash(hash: HashRef<'_>, encodings: Encodings, encoder: &mut Encoder<'_>) {
+    let earliest = hash.next_expiry();
+    let has_trailing_expiries = earliest.is_some() && encodings.has_valkey_hashes;
+    let earliest = earliest.filter(|_| !has_trailing_expiries);
     if let Some(earliest) = earliest {
         encoder.raw(&earliest.to_le_bytes());
     }
@@ -214,7 +207,7 @@ async fn write_hash(hash: HashRef<'_>, dialect: Dialect, encoder: &mut Encoder<'
         if !encoder.try_element(field.value) {
             write_element(field.value, encoder).await;
         }
-        if dialect == Dialect::Valkey {
+        if has_trailing_expiries {
             encoder.raw(&field.expiry.unwrap_or(u64::MAX).to_le_bytes());
         }
     }

@@ -6,7 +6,7 @@
 use crate::clients::client_info::ClientInfo;
 use core::time::Duration;
 use dht_data::keyspace::effect::translation::Requirement;
-use dht_data::rdb::Dialect;
+use dht_data::keyspace::export::Encodings;
 use machine::{Address, Instant};
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ const REFUSAL_TIME: Duration = Duration::from_secs(30);
 pub(super) struct Identity {
     pub(super) host: String,
     pub(super) port: u16,
-    pub(super) dialect: Dialect,
+    pub(super) encodings: Encodings,
     /// The replica supports at least `certain`, and at most `possible`.
     certain: Requirement,
     possible: Requirement,
@@ -36,14 +36,21 @@ impl Identity {
             Address::Ip(address) => address.ip().to_canonical().to_string(),
             other => other.to_string(),
         });
-        let (dialect, certain, possible) = match options.valkey_version {
-            _ if options.dht_cluster.is_some() => (Dialect::Redis, Producers, Producers),
-            Some(9..) => (Dialect::Valkey, FieldExpiry, FieldExpiry),
-            Some(_) => (Dialect::Redis, Redis7, Redis7),
-            None if options.is_redis_8 => (Dialect::Redis, FieldExpiry, Producers),
-            None => (Dialect::Redis, Redis7, Producers),
+        // A dht announces the version of a Valkey too, but it loads every encoding.
+        let valkey_version = options.valkey_version.filter(|_| options.dht_cluster.is_none());
+        let (certain, possible) = match valkey_version {
+            _ if options.dht_cluster.is_some() => (Producers, Producers),
+            Some((9.., _)) => (FieldExpiry, FieldExpiry),
+            Some(_) => (Redis7, Redis7),
+            None if options.is_redis_8 => (FieldExpiry, Producers),
+            None => (Redis7, Producers),
         };
-        Self { host, port: options.port.unwrap_or(0), dialect, certain, possible }
+        let encodings = Encodings {
+            has_valkey_hashes: valkey_version >= Some((9, 0)),
+            // The handshake does not distinguish Redis 8.8 from earlier releases of Redis 8.
+            has_old_listpacks: !options.is_redis_8 && valkey_version < Some((9, 1)),
+        };
+        Self { host, port: options.port.unwrap_or(0), encodings, certain, possible }
     }
 }
 

@@ -1,10 +1,9 @@
 //! Reads an RDB file, one record at a time. The caller supplies the bytes, so only the current record must be in memory.
 
-use super::input::{Input, ReadError, Result, ensure, invalid};
+use super::input::{Dialect, Input, ReadError, Result, ensure, invalid};
 use super::pieces::{Piece, PieceLimit};
 use super::types::ValueReader;
 use super::value::Decoded;
-use crate::rdb::Dialect;
 use crate::rdb::format::opcode::*;
 use crate::rdb::format::{DUMP_FIELD, crc64};
 use std::borrow::Cow;

@@ -1,6 +1,5 @@
 //! The elements of the RDB format, such as lengths and strings, and the errors of reading them.
 
-use crate::rdb::Dialect;
 use crate::rdb::lzf;
 use crate::values::stream::Id;
 use core::fmt::NumBuffer;
@@ -26,6 +25,13 @@ pub(super) fn ensure(holds: bool, reason: &str) -> Result {
 }
 
 pub(super) const USE_EXPORT: &str = "(`dht export HOST` reads the keys from the running server instead)";
+
+/// Redis and Valkey share the format up to version 11. After that, they assign different meanings to the same numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Redis,
+    Valkey,
+}
 
 impl Dialect {
     /// Returns the dialect of an RDB version. Versions 15 and 81 are accepted although this reader does not know all their types. This is

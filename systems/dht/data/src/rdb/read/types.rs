@@ -1,12 +1,11 @@
 //! Chooses the reader for each RDB type.
 
 use super::collections::{CollectionReader, Item, Kind};
-use super::input::{Input, Result, USE_EXPORT, invalid};
+use super::input::{Dialect, Input, Result, USE_EXPORT, invalid};
 use super::packed::Packing;
 use super::pieces::{Piece, PieceLimit};
 use super::stream::StreamReader;
 use super::value::Decoded;
-use crate::rdb::Dialect;
 use crate::rdb::format::value_type::*;
 
 /// The state of reading one value.

@@ -2,8 +2,9 @@
 
 use crate::config::REDIS_VERSION;
 use crate::keyspace::effect::translation::Requirement;
+use crate::keyspace::export::Encodings;
 use crate::keyspace::store::Store;
-use crate::rdb::format::{DUMP_FIELD, Dialect, crc64, crc64_zeros, opcode};
+use crate::rdb::format::{DUMP_FIELD, crc64, crc64_zeros, opcode};
 use crate::rdb::write::compression::Patch;
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
@@ -38,12 +39,12 @@ pub fn requirement_of(version: u16) -> Requirement {
 }
 
 /// Returns the RDB version that only servers which meet a requirement can load.
-pub fn version_of(requirement: Requirement, dialect: Dialect) -> u16 {
-    match (requirement, dialect) {
-        (Requirement::Redis7, _) => STREAM_VERSION,
-        (_, Dialect::Valkey) => VALKEY_VERSION,
-        (Requirement::FieldExpiry, Dialect::Redis) => FIELD_EXPIRY_VERSION,
-        (Requirement::Producers, Dialect::Redis) => PRODUCERS_VERSION,
+pub fn version_of(requirement: Requirement, encodings: Encodings) -> u16 {
+    match requirement {
+        Requirement::Redis7 => STREAM_VERSION,
+        _ if encodings.has_valkey_hashes => VALKEY_VERSION,
+        Requirement::FieldExpiry => FIELD_EXPIRY_VERSION,
+        Requirement::Producers => PRODUCERS_VERSION,
     }
 }
 

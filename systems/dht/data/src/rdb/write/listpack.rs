@@ -15,13 +15,15 @@ pub(super) const AMBIGUOUS_LENGTH: usize = 16_378;
 pub(super) struct Listpack {
     bytes: Vec<u8>,
     count: usize,
+    /// Whether the lengths behind the elements are those of Redis before 8.8; see `element`.
+    pub(super) has_old_lengths: bool,
 }
 
 impl Listpack {
     pub(super) fn new() -> Self {
         let mut bytes = Vec::with_capacity(CAPACITY);
         bytes.resize(HEADER, 0);
-        Self { bytes, count: 0 }
+        Self { bytes, count: 0, has_old_lengths: false }
     }
 
     /// The number of elements.
@@ -70,8 +72,8 @@ impl Listpack {
         let length = head.len() + content.len();
         // A reader computes the size of the trailing length field from the element's length. Redis 8.8 and Valkey 9.1 expect the shortest
         // field. Older servers expect one more byte for exactly 2^14 - 1, 2^21 - 1 and 2^28 - 1, and no bytes are valid in both readings.
-        // The current servers take precedence, because their users cannot upgrade to a server that loads the file.
-        let more = length.ilog2() / 7;
+        // If the reader is unknown, the current servers take precedence, because their users cannot upgrade to one that loads the file.
+        let more = (length + usize::from(self.has_old_lengths && length > 127)).ilog2() / 7;
         self.bytes.push((length >> (7 * more)) as u8);
         self.bytes.extend((0..more).rev().map(|index| (length >> (7 * index)) as u8 | 0x80));
     }

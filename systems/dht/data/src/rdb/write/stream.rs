@@ -4,6 +4,7 @@
 //! read. A server that loads the stream uses the time of the last attempted read instead. Only a stream with idempotent producers gets
 //! the format of Redis 8.6.
 
+use crate::keyspace::export::Encodings;
 use crate::rdb::format::ENTRY_SAME_FIELDS;
 use crate::rdb::write::encoder::Encoder;
 use crate::rdb::write::listpack::Listpack;
@@ -14,7 +15,7 @@ use core::iter::Peekable;
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
-pub(super) async fn write(stream: &Stream, encoder: &mut Encoder<'_>) {
+pub(super) async fn write(stream: &Stream, encodings: Encodings, encoder: &mut Encoder<'_>) {
     // The format puts the number of nodes before the nodes. That number depends on the sizes of the entries, so it is counted in a first
     // pass.
     let mut node = Vec::new();
@@ -28,7 +29,7 @@ pub(super) async fn write(stream: &Stream, encoder: &mut Encoder<'_>) {
     let mut entries = stream.entries().iter().peekable();
     while next_node(&mut entries, &mut node).is_some() {
         encoder.string(&raw_id(node[0].id)).await;
-        encoder.string(&pack(&node)).await;
+        encoder.string(&pack(&node, encodings)).await;
     }
     encoder.count(stream.len());
     let counters = stream.counters();
@@ -79,10 +80,11 @@ fn next_node<'a>(
 
 /// Returns the listpack of a node. The listpack begins with the field names of the first entry. Entries that have the same field names
 /// store only their values.
-fn pack(node: &[Entry<'_>]) -> Vec<u8> {
+fn pack(node: &[Entry<'_>], encodings: Encodings) -> Vec<u8> {
     let first = node[0];
     let first_names: Vec<Word<'_>> = first.fields().map(|[name, _]| name).collect();
     let mut listpack = Listpack::new();
+    listpack.has_old_lengths = encodings.has_old_listpacks;
     let add = |word, listpack: &mut Listpack| match word {
         Word::Bytes(bytes) => listpack.string(bytes),
         Word::Integer(number) => listpack.integer(number),
