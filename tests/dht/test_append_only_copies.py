@@ -140,12 +140,15 @@ def test_copies_during_rewrites_have_every_write_once(tmp_path):
         number = next(numbers)
         run(volume.resp, [["MULTI"], ["RPUSH", "one", number], ["SELECT", 1], ["RPUSH", "other", number], ["EXEC"]])
 
+    def check_copy(number):
+        acknowledged = volume.ask("LLEN", "one")
+        volume.ask("SET", "key", marker := b"marker %d" % number)
+        folders = (tmp_path / f"{number}-{attempt}" for attempt in itertools.count())
+        until(lambda: in_copy(volume, copy := next(folders)) == marker and has_prefix(copy, acknowledged), "a copy")
+
     with repeating(push, lambda: volume.ask("SAVE")):
         for number in range(8):
-            acknowledged = volume.ask("LLEN", "one")
-            volume.ask("SET", "key", marker := b"marker %d" % number)
-            folders = (tmp_path / f"{number}-{attempt}" for attempt in itertools.count())
-            until(lambda: in_copy(volume, copy := next(folders)) == marker and has_prefix(copy, acknowledged), "a copy")
+            check_copy(number)
 
 
 def has_prefix(folder, least):
