@@ -1,4 +1,4 @@
-//! Remembers the batch that has last changed each key, so that a read waits for the disk only if its own key is not durable yet.
+//! Remembers the batch that last changed each key, so that a read need not wait until the writes of other keys are on disk.
 //!
 //! The structure is a Bloom filter whose cells hold batch numbers. It has a fixed size, and needs no clearing, because a number becomes
 //! harmless once its batch is durable. A collision only makes a read wait needlessly.
@@ -11,7 +11,7 @@ const CELLS: usize = 1 << 15;
 #[derive(Debug)]
 pub(super) struct ChangedKeys {
     cells: Box<[u64]>,
-    /// The highest number in `cells`. While that batch is durable, a read need not hash its key.
+    /// The highest number in `cells`. Once that batch is durable, a read need not hash its key.
     last: u64,
 }
 

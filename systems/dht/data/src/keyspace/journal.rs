@@ -73,7 +73,7 @@ pub struct Journal {
     /// With `sync` or `write` durability, a command that uses a key may reply only when the key's last change is durable. With any other
     /// durability, this is `None`.
     changed_keys: Option<ChangedKeys>,
-    /// Like an entry of `changed_keys`, but it applies to every key. It is set by changes such as FLUSHALL.
+    /// Like a cell of `changed_keys`, but it applies to every key. It is set by changes such as FLUSHALL.
     batch_of_all: u64,
     /// The next batch must be sent even if it is empty.
     is_barrier: bool,
@@ -151,7 +151,7 @@ impl Journal {
         }
     }
 
-    /// Notes that a command has looked up a function or a script. These are no keys, so their changes are tracked like FLUSHALL.
+    /// Notes that a command has looked up a function or a script. These are not keys, so their changes are tracked like FLUSHALL.
     #[inline]
     pub(super) fn observe_programs(&mut self) {
         self.must_wait |= self.batch_of_all > self.durable;
