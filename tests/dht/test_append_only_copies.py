@@ -140,22 +140,22 @@ def test_copies_during_rewrites_have_every_write_once(tmp_path):
         number = next(numbers)
         run(volume.resp, [["MULTI"], ["RPUSH", "one", number], ["SELECT", 1], ["RPUSH", "other", number], ["EXEC"]])
 
-    def check_copy(number):
-        acknowledged = volume.ask("LLEN", "one")
-        volume.ask("SET", "key", marker := b"marker %d" % number)
-        folders = (tmp_path / f"{number}-{attempt}" for attempt in itertools.count())
-        until(lambda: in_copy(volume, copy := next(folders)) == marker and has_prefix(copy, acknowledged), "a copy")
-
     with repeating(push, lambda: volume.ask("SAVE")):
         for number in range(8):
-            check_copy(number)
+            check_copies(volume, tmp_path / str(number), volume.ask("LLEN", "one"))
 
 
-def has_prefix(folder, least):
-    with (copy := Volume(folder, *SETTINGS).start(installed())).process, Wire(copy.resp) as wire:
-        one, _, other = ask_all(wire, [["LRANGE", "one", 0, -1], ["SELECT", 1], ["LRANGE", "other", 0, -1]])
-    assert one == other == [b"%d" % number for number in range(len(one))] and len(one) >= least
-    return True
+def check_copies(volume, folder, length):
+    """Checks copies until the lists in one of them have at least `length` elements."""
+
+    def is_current():
+        copy = copy_files(volume, folder / str(time.time_ns())).start(installed())
+        with copy.process, Wire(copy.resp) as wire:
+            one, _, other = ask_all(wire, [["LRANGE", "one", 0, -1], ["SELECT", 1], ["LRANGE", "other", 0, -1]])
+        assert one == other == [b"%d" % number for number in range(len(one))]
+        return len(one) >= length
+
+    until(is_current, "a current copy", ignoring=())
 
 
 def test_files_that_have_grown_are_rewritten(tmp_path):
