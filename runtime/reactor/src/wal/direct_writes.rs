@@ -1,9 +1,8 @@
-//! Detects whether a file can bypass the page cache, and whether its disk has a cache of its own.
+//! Detects whether a file can bypass the page cache.
 
 use machine::file_io::BLOCK;
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
 
 /// Whether this file supports direct writes of our block size. A successful open with `O_DIRECT` is no proof:
 /// the disk may need larger blocks, and a file system that journals data accepts the flag but still uses the page
@@ -22,16 +21,4 @@ pub(super) fn supports_direct_writes(file: &File) -> Option<bool> {
 /// Whether our blocks satisfy this alignment. An alignment of 0 means that direct I/O is unsupported.
 fn suits_blocks(alignment: u32) -> bool {
     alignment != 0 && BLOCK.is_multiple_of(alignment as usize)
-}
-
-/// Whether the file's disk makes a write durable only through a second request, which flushes its cache. Most virtual disks do, because
-/// they lack FUA (force unit access). The result is false if the kernel names no disk, as for Btrfs.
-pub(super) fn needs_flush(file: &File) -> bool {
-    let Ok(device) = file.metadata().map(|found| found.dev()) else { return false };
-    let disk = format!("/sys/dev/block/{}:{}", libc::major(device), libc::minor(device));
-    // A partition is a subdirectory of its disk.
-    ["queue", "../queue"].iter().any(|queue| {
-        let is = |name, value| fs::read(format!("{disk}/{queue}/{name}")).is_ok_and(|found| found == value);
-        is("write_cache", b"write back\n".as_slice()) && is("fua", b"0\n")
-    })
 }

@@ -46,8 +46,6 @@ pub(super) struct LogDirectory {
     pub(super) writers: u64,
     pub(super) has_watermark: bool,
     pub(super) preparation: Preparation,
-    /// Whether a group is written and synced by two operations, because the disk [needs a flush](super::direct_writes::needs_flush).
-    pub(super) syncs_separately: bool,
     calls: Option<RefCell<Calls>>,
     /// Set once the disk has refused a direct write.
     is_buffered: Cell<bool>,
@@ -140,7 +138,6 @@ impl LogDirectory {
             writers: 1,
             has_watermark: false,
             preparation: Preparation::ZeroFill,
-            syncs_separately: false,
             calls: calls.map(RefCell::new),
             is_buffered: Cell::new(false),
             next_serial: 0,

@@ -128,7 +128,7 @@ impl Generations {
         let mut opening = self.all_have_read.pass(opening)?;
         let writers = self.writers.load(Ordering::Relaxed).max(1);
         opening.share(writers as u64, self.earlier.iter().map(Generation::bytes).sum());
-        opening.tune(preparation);
+        opening.set_preparation(preparation);
         self.all_have_opened.pass(opening.finish())
     }
 

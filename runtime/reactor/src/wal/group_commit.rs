@@ -245,19 +245,15 @@ impl GroupCommit {
         let bytes = &whole[self.written..end];
         assert!(offset.is_multiple_of(BLOCK as u64), "a write must start at a block boundary");
         directory.note(&Call::Write(&file.name, offset, bytes));
-        Some(Operation::Write { fd, offset, bytes, is_synced: self.is_one_write(directory) })
+        Some(Operation::Write { fd, offset, bytes, is_synced: self.is_one_write() })
     }
 
     /// Whether a single synchronous write can make the group durable. The file must use direct I/O, so that the write's result comes from
     /// the disk itself. The group must also lie within the part of the file that was prepared in advance, so that the write needs no
     /// further disk space.
-    ///
-    /// If the disk needs a flush, the kernel would complete such a write in a worker that is bound to the CPU of the disk's interrupts, and
-    /// that waits there behind any busy program. A separate sync can run on any CPU.
-    fn is_one_write(&self, directory: &LogDirectory) -> bool {
+    fn is_one_write(&self) -> bool {
         let end = self.segments.current.last_block() + self.group.whole().len() as u64;
         self.segments.current.file.is_direct
-            && !directory.syncs_separately
             && end <= self.segments.current.file.prewritten
             && self.group.whole().len() <= WRITE_MAX
     }
@@ -373,7 +369,7 @@ impl GroupCommit {
             self.written = 0;
             return Ok(None);
         }
-        let is_one = self.is_one_write(directory);
+        let is_one = self.is_one_write();
         let written = check_write(result)?;
         let is_whole = self.written + written == self.group.whole().len();
         let name = &self.segments.current.file.name;

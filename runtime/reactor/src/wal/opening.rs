@@ -2,7 +2,6 @@
 
 use super::background_tasks::{BackgroundTasks, Outcome};
 use super::current_segment::CurrentSegment;
-use super::direct_writes::needs_flush;
 use super::directory::{LogDirectory, LogFile, Preparation, Segment};
 use super::disk_format::HEADER;
 use super::errors::{LogError, unusable};
@@ -74,10 +73,8 @@ impl Opening {
         self.earlier_bytes = earlier_bytes / writers;
     }
 
-    /// Chooses the methods of writing that suit the service and the disk.
-    pub(super) fn tune(&mut self, preparation: Preparation) {
+    pub(super) fn set_preparation(&mut self, preparation: Preparation) {
         self.directory.preparation = preparation;
-        self.directory.syncs_separately = needs_flush(&self.directory.file);
     }
 
     /// The second half of [`Log::open`]. It prepares the log for appending.
