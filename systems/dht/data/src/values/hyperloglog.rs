@@ -9,8 +9,8 @@ pub(crate) mod sparse;
 mod tests;
 
 use crate::protocol::errors::{Error, Result};
+use fearless_simd::{Level, dispatch};
 use sparse::Outcome;
-use wide::{u8x16, u64x2};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -117,51 +117,34 @@ fn read_group(bytes: &[u8]) -> u32 {
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0])
 }
 
-/// Expands sixteen dense registers to one byte each.
-#[inline]
-fn expand(bytes: &[u8; 12]) -> u8x16 {
-    let word = |start: usize| u64::from_le_bytes(*bytes[start..].first_chunk().expect("eight bytes follow"));
-    // Each step moves the upper half of every group of registers away from the lower half.
-    let spread = |words: u64x2, lower: u64, bits: u32| {
-        (words & u64x2::splat(lower)) | ((words & u64x2::splat(lower << bits)) << (bits / 3))
-    };
-    let fours = spread(u64x2::from_array([word(0), word(4) >> 16]), 0xff_ffff, 24);
-    let pairs = spread(fours, 0x0fff_0000_0fff, 12);
-    let ranks = spread(pairs, 0x003f_003f_003f_003f, 6).to_array().map(u64::to_le_bytes);
-    u8x16::from_array(ranks.as_flattened().try_into().expect("two words have sixteen bytes"))
+/// Expands four dense registers to one byte each.
+#[inline(always)]
+fn expand([first, second, third]: [u8; 3]) -> [u8; 4] {
+    [first & 63, (first >> 6 | second << 2) & 63, (second >> 4 | third << 4) & 63, third >> 2]
 }
 
-/// Packs eight registers of one byte each into their dense form.
-#[inline]
-fn pack(ranks: [u8; 8]) -> [u8; 6] {
-    let join = |word: u64, lower: u64, bits: u32| (word & lower) | ((word & !lower) >> (bits / 3));
-    let pairs = join(u64::from_le_bytes(ranks), 0x003f_003f_003f_003f, 6);
-    let [bytes @ .., _, _] = join(join(pairs, 0x0fff_0000_0fff, 12), 0xff_ffff, 24).to_le_bytes();
-    bytes
+/// Packs four registers of one byte each into their dense form.
+#[inline(always)]
+fn pack([first, second, third, fourth]: [u8; 4]) -> [u8; 3] {
+    [first | second << 6, second >> 2 | third << 4, third >> 4 | fourth << 2]
 }
 
-/// Raises sixteen dense registers to those of `other`, without expanding them.
-#[inline]
-fn raise_packed(own: &mut [u8; 12], other: &[u8; 12]) {
-    /// The highest bit of each of eight registers.
-    const HIGH: u64 = 0x8208_2082_0820;
-    // The first word has its registers in the lower six bytes, and the second word in the upper six.
-    let load = |bytes: &[u8; 12]| {
-        let word =
-            |start: usize| u64::from_le_bytes(*bytes[start..].first_chunk().expect("eight bytes follow"));
-        u64x2::from_array([word(0), word(4)])
-    };
-    let high = u64x2::from_array([HIGH, HIGH << 16]);
-    let low = high - (high >> 5_u32);
-    let (old, new) = (load(own), load(other));
-    let differing = old ^ new;
-    // The highest bits decide if they differ. Otherwise, the borrow from subtracting the lower bits decides.
-    let by_low = (new | high) - (old & low);
-    let takes_new = (by_low ^ ((by_low ^ new) & differing)) & high;
-    let mask = takes_new | (takes_new - (takes_new >> 5_u32));
-    let [first, second] = (old ^ (differing & mask)).to_array();
-    own[4..].copy_from_slice(&second.to_le_bytes());
-    own[..6].copy_from_slice(&first.to_le_bytes()[..6]);
+#[inline(always)]
+fn maximum(one: [u8; 4], other: [u8; 4]) -> [u8; 4] {
+    [one[0].max(other[0]), one[1].max(other[1]), one[2].max(other[2]), one[3].max(other[3])]
+}
+
+/// Combines each group of four registers in `own` with the same group in `other`, with the widest vector instructions that the CPU has.
+fn combine<const OWN: usize, const OTHER: usize>(
+    own: &mut [u8],
+    other: &[u8],
+    combined: impl Fn([u8; OWN], [u8; OTHER]) -> [u8; OWN],
+) {
+    dispatch!(Level::new(), _ => {
+        for (own, other) in own.as_chunks_mut().0.iter_mut().zip(other.as_chunks().0) {
+            *own = combined(*own, *other);
+        }
+    });
 }
 
 /// A copy of a HyperLogLog that can be changed.
@@ -210,11 +193,9 @@ impl HyperLogLog {
     pub(crate) fn merge_into_dense(&mut self, other: HyperLogLogRef<'_>) -> Result {
         debug_assert!(self.as_ref().is_dense());
         if other.is_dense() {
-            for (own, other) in
-                self.0[HEADER..].as_chunks_mut().0.iter_mut().zip(other.0[HEADER..].as_chunks().0)
-            {
-                raise_packed(own, other);
-            }
+            combine(&mut self.0[HEADER..], &other.0[HEADER..], |own, other| {
+                pack(maximum(expand(own), expand(other)))
+            });
             return Ok(());
         }
         other.for_each_run(|first, length, rank| {
@@ -250,10 +231,7 @@ impl HyperLogLog {
     fn set_dense(&mut self, union: &Union) {
         self.0.resize(DENSE_LENGTH, 0);
         self.0[ENCODING_AT] = DENSE;
-        for (bytes, ranks) in self.0[HEADER..].as_chunks_mut().0.iter_mut().zip(union.registers.as_chunks().0)
-        {
-            *bytes = pack(*ranks);
-        }
+        combine(&mut self.0[HEADER..], &union.registers, |_, ranks| pack(ranks));
     }
 }
 
@@ -274,11 +252,7 @@ impl Union {
     pub(crate) fn add(&mut self, other: HyperLogLogRef<'_>) -> Result {
         if other.is_dense() {
             self.has_dense = true;
-            for (own, bytes) in
-                self.registers.as_chunks_mut().0.iter_mut().zip(other.0[HEADER..].as_chunks().0)
-            {
-                *own = u8x16::from_array(*own).max(expand(bytes)).to_array();
-            }
+            combine(&mut self.registers, &other.0[HEADER..], |own, other| maximum(own, expand(other)));
             return Ok(());
         }
         other.for_each_run(|index, length, rank| {
