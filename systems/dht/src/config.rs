@@ -81,6 +81,9 @@ pub struct Host {
     pub pid: u32,
     /// Random bytes that differ after each start.
     pub run_id: [u8; 20],
+    /// The secret with which all cores hash the members of large collections. Sets with the same seed can be intersected without hashing.
+    /// With `None`, each core chooses its own seed.
+    pub hash_seed: Option<u64>,
     /// The time of the start. Recovered keys count as used at this time.
     pub started_at: WallTime,
 }

@@ -19,6 +19,7 @@ pub(crate) fn describe(data_directory: Option<String>) -> Host {
         data_directory,
         pid: std::process::id(),
         run_id: core::array::from_fn(|index| random.hash_one(index) as u8),
+        hash_seed: Some(random.hash_one("collections")),
         started_at: WallTime::from_millis(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)),
     }
 }

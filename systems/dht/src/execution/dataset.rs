@@ -48,8 +48,12 @@ impl Dataset {
     pub(super) fn new(config: &Config, cluster: &Cluster, seed: Seed) -> Self {
         let mut journal = Journal::new(config.durability);
         journal.invalidations.cores = cluster.arrangement().cores;
+        let mut stores = cluster.initial_stores(seed);
+        if let Some(shared) = config.host.hash_seed {
+            stores[0].hash_seed = shared;
+        }
         Self {
-            stores: cluster.initial_stores(seed),
+            stores,
             journal,
             clock: Clock::default(),
             is_holder: true,

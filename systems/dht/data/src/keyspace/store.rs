@@ -84,8 +84,8 @@ pub struct Store {
     pub bytes_peak: u64,
     pub(super) compaction: Compaction,
     pub(super) random: Rng,
-    /// The hash seed for the tables of large hashes.
-    pub(super) hash_seed: u64,
+    /// The hash seed for the tables of large collections.
+    pub hash_seed: u64,
     /// The value of `hll-sparse-max-bytes`.
     pub hll_sparse_max: usize,
     /// The value of `stream-node-max-entries`.
