@@ -109,7 +109,8 @@ impl<'a> Layout<'a> {
     /// initial nodes do. A node that joins later gets all initial nodes too, because an injected fault may have taken shard 0 down.
     fn membership_options(&self, id: usize) -> String {
         let per_shard = self.size.nodes_per_shard();
-        let seeds = &self.nodes[..if id < self.size.nodes && per_shard > 1 { per_shard } else { self.size.nodes }];
+        let seeds =
+            &self.nodes[..if id < self.size.nodes && per_shard > 1 { per_shard } else { self.size.nodes }];
         let joins: Vec<String> =
             seeds.iter().map(|seed| format!("--join {}", seed.socket(DHT_RESP))).collect();
         format!("--shard {} {}", shard_name(id / per_shard), joins.join(" "))
