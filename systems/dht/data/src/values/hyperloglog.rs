@@ -4,12 +4,12 @@
 //! marks it as stale. The header is followed by 16,384 registers. The dense encoding uses six bits for each register, and the [`sparse`]
 //! encoding stores runs of equal registers. A client can store any bytes, so this code must not assume that a stored string is valid.
 
+mod dense;
 pub(crate) mod sparse;
 #[cfg(test)]
 mod tests;
 
 use crate::protocol::errors::{Error, Result};
-use fearless_simd::{Level, dispatch};
 use sparse::Outcome;
 
 const INDEX_BITS: u32 = 14;
@@ -117,36 +117,6 @@ fn read_group(bytes: &[u8]) -> u32 {
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0])
 }
 
-/// Expands four dense registers to one byte each.
-#[inline(always)]
-fn expand([first, second, third]: [u8; 3]) -> [u8; 4] {
-    [first & 63, (first >> 6 | second << 2) & 63, (second >> 4 | third << 4) & 63, third >> 2]
-}
-
-/// Packs four registers of one byte each into their dense form.
-#[inline(always)]
-fn pack([first, second, third, fourth]: [u8; 4]) -> [u8; 3] {
-    [first | second << 6, second >> 2 | third << 4, third >> 4 | fourth << 2]
-}
-
-#[inline(always)]
-fn maximum(one: [u8; 4], other: [u8; 4]) -> [u8; 4] {
-    [one[0].max(other[0]), one[1].max(other[1]), one[2].max(other[2]), one[3].max(other[3])]
-}
-
-/// Combines each group of four registers in `own` with the same group in `other`, with the widest vector instructions that the CPU has.
-fn combine<const OWN: usize, const OTHER: usize>(
-    own: &mut [u8],
-    other: &[u8],
-    combined: impl Fn([u8; OWN], [u8; OTHER]) -> [u8; OWN],
-) {
-    dispatch!(Level::new(), _ => {
-        for (own, other) in own.as_chunks_mut().0.iter_mut().zip(other.as_chunks().0) {
-            *own = combined(*own, *other);
-        }
-    });
-}
-
 /// A copy of a HyperLogLog that can be changed.
 #[derive(Debug)]
 pub(crate) struct HyperLogLog(Vec<u8>);
@@ -193,9 +163,7 @@ impl HyperLogLog {
     pub(crate) fn merge_into_dense(&mut self, other: HyperLogLogRef<'_>) -> Result {
         debug_assert!(self.as_ref().is_dense());
         if other.is_dense() {
-            combine(&mut self.0[HEADER..], &other.0[HEADER..], |own, other| {
-                pack(maximum(expand(own), expand(other)))
-            });
+            dense::raise_packed(&mut self.0[HEADER..], &other.0[HEADER..]);
             return Ok(());
         }
         other.for_each_run(|first, length, rank| {
@@ -231,7 +199,7 @@ impl HyperLogLog {
     fn set_dense(&mut self, union: &Union) {
         self.0.resize(DENSE_LENGTH, 0);
         self.0[ENCODING_AT] = DENSE;
-        combine(&mut self.0[HEADER..], &union.registers, |_, ranks| pack(ranks));
+        dense::pack_all(&union.registers, &mut self.0[HEADER..]);
     }
 }
 
@@ -252,7 +220,7 @@ impl Union {
     pub(crate) fn add(&mut self, other: HyperLogLogRef<'_>) -> Result {
         if other.is_dense() {
             self.has_dense = true;
-            combine(&mut self.registers, &other.0[HEADER..], |own, other| maximum(own, expand(other)));
+            dense::raise_expanded(&mut self.registers, &other.0[HEADER..]);
             return Ok(());
         }
         other.for_each_run(|index, length, rank| {
