@@ -11,6 +11,7 @@ ORDINARY = {
     "activedefrag": "no",
     "activerehashing": "NO",
     "aof-use-rdb-preamble": "no",
+    "auto-aof-rewrite-min-size": "1gb",
     "client-query-buffer-limit": "64mb",
     "cluster-node-timeout": "5000",
     "HZ": "100",

@@ -177,6 +177,10 @@ class Operator:
             )
 
     def save_without_room(self):
+        # The first write after a start begins a rewrite, which would change the free space. A dump takes its place.
+        self.save()
+        self.ours.settle()
+        self.write()
         other = self.ours.path.with_name("other")
         before = self.ours.redis_files()
         with other.open("wb") as file:
