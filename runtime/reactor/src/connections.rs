@@ -4,6 +4,7 @@
 //! connection keeps its table slot until the last request completes, so that the memory used by these requests stays
 //! valid.
 
+mod awaited_preamble;
 mod backpressure;
 mod charges;
 mod closing;
@@ -35,6 +36,7 @@ mod transfer;
 
 use crate::io_uring::{Op, Tag};
 use crate::tls::Stream;
+pub(crate) use awaited_preamble::AwaitedPreamble;
 use connection::{Attempt, Connection, State};
 pub(crate) use connection::{Kind, Owner};
 pub(crate) use detached::{Arrival, Transfer};
@@ -46,6 +48,7 @@ use rx_timestamps::RxTimestamps;
 pub(crate) use send_calls::send_file;
 pub(crate) use socket::{disconnect_reason, limit_unsent, tcp_info};
 pub(crate) use splice::{is_reset, is_sigpipe_ignored};
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 /// The maximum number and size of empty output buffers that are kept for reuse.
@@ -57,6 +60,8 @@ pub(crate) struct Connections {
     table: Slab<Connection>,
     /// Connect requests that the kernel has not completed.
     attempts: Slab<Attempt>,
+    /// The connections whose preamble is incomplete.
+    preambles: BTreeMap<ConnId, AwaitedPreamble>,
     /// Connections to flush at the end of the turn.
     pub(crate) dirty: Vec<ConnId>,
     /// Whether any task has ever waited for a flush. Other services skip the search for completed flushes.
@@ -184,11 +189,13 @@ impl Connections {
         }
     }
 
-    /// Whether any TLS client has yet to send its first request.
+    /// Whether any TLS client has yet to send its first request, or any proxy its preamble.
     pub(crate) fn has_new_tls_client(&self) -> bool {
-        self.table
-            .iter()
-            .any(|(_, conn)| conn.is_usable() && conn.tls.as_ref().is_some_and(|tls| tls.awaits_request))
+        !self.preambles.is_empty()
+            || self
+                .table
+                .iter()
+                .any(|(_, conn)| conn.is_usable() && conn.tls.as_ref().is_some_and(|tls| tls.awaits_request))
     }
 
     /// Whether any connection that can still send has unsent output.

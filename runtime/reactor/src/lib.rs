@@ -89,6 +89,7 @@ pub use lifecycle::signals::{Signals, check_catchable, raise, signal_numbers, wa
 pub use lifecycle::signals::{shutdown_requested, terminate, wait_for_shutdown};
 pub use limits::Limits;
 pub use listeners::in_use::wait_for_dead_listeners;
+pub use listeners::preamble::{ParsedPreamble, Preamble};
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 pub use open_files::{FileHolder, FileUse};

@@ -13,6 +13,7 @@ mod closing;
 pub(crate) mod descriptor_reserve;
 pub(crate) mod in_use;
 pub(crate) mod policy;
+pub(crate) mod preamble;
 mod shortage;
 mod socket;
 mod turnover;

@@ -215,6 +215,7 @@ impl<M> CoreContext<M> {
             let _ = socket2::SockRef::from(fd).set_linger(Some(Duration::ZERO));
         }
         conn.state = State::Dead;
+        self.connections.preambles.remove(&id);
         self.handshakes.discard_tls(conn);
         conn.output.clear();
         conn.input = UnconsumedInput::default();

@@ -49,7 +49,7 @@ pub(super) struct Dialling {
 pub(crate) enum Owner {
     Service,
     Cluster,
-    /// The connection was accepted, but the service does not receive it before its TLS handshake is complete.
+    /// The connection was accepted, but the service does not receive it before its preamble and its TLS handshake are complete.
     Listener,
     /// The service has given the connection to another core, but the connection has not left yet. It has no events.
     Transfer,
@@ -151,8 +151,7 @@ pub(super) struct Connection {
     /// The bytes for the socket, which are encrypted if the connection uses TLS.
     pub(super) output: OutputBuffer,
     pub(super) tls: Option<Box<TlsLayer>>,
-    /// Whether the TLS handshake is complete, but its `HandshakeDone` event is still queued. Input must not be
-    /// delivered before that event.
+    /// Whether the preamble is incomplete, or the `HandshakeDone` event is still queued. Input must not be delivered before that event.
     pub(super) is_opening: bool,
     /// While this permit exists, the connection counts towards the limit on connections from its client's address.
     pub(super) _permit: Option<Box<AddressPermit>>,

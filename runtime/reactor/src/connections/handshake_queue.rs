@@ -131,10 +131,15 @@ impl Handshakes {
     }
 
     pub(super) fn warn_of_failure(&mut self, now: Instant, peer: Option<SocketAddr>, why: String) {
+        let peer = || peer.map_or_else(String::new, |peer| format!(" with {peer}"));
+        self.warn_once(now, why, |why| format!("a TLS connection{} failed: {why}", peer()));
+    }
+
+    /// Logs the sentence for a reason, unless that reason was logged recently.
+    pub(super) fn warn_once(&mut self, now: Instant, why: String, sentence: impl FnOnce(&str) -> String) {
         self.warnings.retain(|_, at| now.since(*at) < WARN_EVERY);
         if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains_key(&why) {
-            let peer = peer.map_or_else(String::new, |peer| format!(" with {peer}"));
-            (self.warn)(&format!("a TLS connection{peer} failed: {why}"));
+            (self.warn)(&sentence(&why));
             self.warnings.insert(why, now);
         }
     }

@@ -244,6 +244,7 @@ impl<S: Service> Core<S> {
         match conn.state {
             State::Lingering(_) => self.cx.linger(id),
             State::Open if conn.is_handshaking() => self.cx.queue_handshake_input(id, &[]),
+            State::Open if self.cx.connections.preambles.contains_key(&id) => self.cx.kill(id),
             State::Open => self.report_read_closed(id),
             State::Connecting | State::Disconnected | State::Flushing(_) | State::Dead => {}
         }
@@ -322,6 +323,9 @@ impl<S: Service> Core<S> {
             conn.input.keep(bytes);
             if conn.input.rest.len() > self.cx.limits.input_max {
                 return self.cx.disconnect(id, DisconnectReason::BufferLimit);
+            }
+            if conn.owner == Owner::Listener {
+                return self.cx.read_preamble(id);
             }
             if conn.input.large.is_some() {
                 self.cx.update_receive(id);

@@ -1,21 +1,24 @@
 //! TLS handshakes. A handshake costs as much CPU time as a hundred requests. Handshake input is therefore not processed
 //! when it arrives. It waits in a queue, and each turn spends only a limited time on that queue. The service receives
-//! `on_open` when the handshake is complete.
+//! `on_open` when the handshake is complete. A proxy's [preamble](crate::listeners::preamble) comes before the handshake.
 
-use super::connection::{Connection, Owner, ReadHalf};
+use super::awaited_preamble::AwaitedPreamble;
+use super::connection::{Connection, Kind, Owner, ReadHalf, State};
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::context::{CoreContext, PendingEvent};
+use crate::listeners::TlsMode;
 use crate::missing_settings::no_tls;
 use crate::timers::{RuntimeTimer, clock};
 use crate::tls::{Purpose, Status};
 use crate::turn::Core;
 use machine::{ConnId, DisconnectReason, Opened, Service, TlsRole};
 use socket2::SockRef;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::time::Duration;
 
 /// A turn starts no further handshake step after it has spent this long on handshakes.
 const TURN_BUDGET: Duration = Duration::from_millis(1);
-/// A client or another node must complete its handshake within this time. A dial has its own deadline.
+/// A client or another node must complete its handshake within this time, and a proxy its preamble. A dial has its own deadline.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The content type of a handshake record, which is the first byte that every TLS client sends.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -34,6 +37,55 @@ impl<M> CoreContext<M> {
                 self.fail_tls(id, why);
                 false
             }
+        }
+    }
+
+    /// Registers an accepted connection that must begin with a preamble.
+    pub(crate) fn add_proxy(&mut self, fd: OwnedFd, awaited: AwaitedPreamble) {
+        let number = fd.as_raw_fd();
+        let conn = Connection::new(Some(fd.into()), Kind::Socket, Owner::Listener, State::Open);
+        let id = self.insert(Connection { is_accepted: true, is_opening: true, ..conn });
+        self.listeners.note_client(id, number, &self.connections);
+        self.connections.preambles.insert(id, awaited);
+        self.runtime_timers.set(RuntimeTimer::Connection(id), self.now.at + TIMEOUT);
+        self.update_receive(id);
+    }
+
+    /// Looks for an awaited preamble in the buffered input. Once it is complete, the port's other rules apply to the client that it names.
+    #[cold]
+    pub(super) fn read_preamble(&mut self, id: ConnId) {
+        let Some(awaited) = self.connections.preambles.get(&id) else { return };
+        let Some(conn) = self.connections.table.get_mut(id.0) else { return };
+        let (length, client) = match awaited.read(conn.input.rest.bytes()) {
+            Ok(Some(found)) => found,
+            Ok(None) => return,
+            Err(why) => {
+                let proxy = awaited.proxy;
+                self.handshakes.warn_once(self.now.at, why.into(), |why| {
+                    format!("the connection of the proxy {proxy} was closed: {why}")
+                });
+                return self.kill(id);
+            }
+        };
+        if let Some(limit) = &awaited.policy.address_limit {
+            conn._permit = limit.admit(client.ip()).map(Box::new);
+            if conn._permit.is_none() {
+                self.counters.refused_by_address += 1;
+                return self.kill(id);
+            }
+        }
+        let opened = Opened::Accepted { listener: awaited.listener, from: client.into(), identity: None };
+        let tls = awaited.policy.tls;
+        let input = std::mem::take(&mut conn.input);
+        let rest = &input.rest.bytes()[length..];
+        conn.is_opening = false;
+        self.connections.preambles.remove(&id);
+        if tls == TlsMode::Off {
+            return self.finish_handshake(id, Some(opened), rest);
+        }
+        self.accept_tls(id, opened, tls == TlsMode::Optional);
+        if !rest.is_empty() {
+            self.queue_handshake_input(id, rest);
         }
     }
 

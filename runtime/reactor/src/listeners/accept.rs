@@ -5,7 +5,7 @@ use super::bind_error::BindError;
 use super::shortage::{RECLAIM_INTERVAL, has_backlog};
 use super::socket::{BACKLOG, claim};
 use super::{Acceptor, Accepts, Listener, Listeners, TlsMode};
-use crate::connections::disconnect_reason;
+use crate::connections::{AwaitedPreamble, disconnect_reason};
 use crate::context::{CoreContext, PendingEvent};
 use crate::driver::Ring;
 use crate::io_uring::{Op, Tag};
@@ -412,6 +412,13 @@ impl<M> CoreContext<M> {
             Err(_) => Address::Ip(SocketAddr::from(([0, 0, 0, 0], 0))),
         };
         let Listener { id, at, policy, .. } = &self.listeners.all[index as usize];
+        if let (Some(preamble), &Address::Ip(proxy)) = (&policy.preamble, &from)
+            && preamble.is_sent_by(proxy.ip())
+        {
+            let awaited = AwaitedPreamble { listener: *id, proxy, policy: policy.clone() };
+            self.listeners.turnover.count_accept();
+            return self.add_proxy(fd, awaited);
+        }
         let mut permit = None;
         if let (Some(limit), Address::Ip(client)) = (&policy.address_limit, &from) {
             permit = limit.admit(client.ip());

@@ -4,6 +4,7 @@
 use super::bind_error::{BindError, refusal, unix_refusal};
 use super::in_use::{has_live_listener, retry_while_in_use};
 use super::policy::{PortPolicy, TlsMode};
+use super::preamble::Preamble;
 use super::socket::{bind_shared, claim, inode_of, listen_shared, overlap, release_claim};
 use super::unix_socket::{UnixSocket, listen_unix};
 use crate::keepalive::set_keepalive;
@@ -163,6 +164,12 @@ impl ListenAddresses {
     /// Panics if `at` is not an address that [`reserve`](Self::reserve) has returned.
     pub fn set_policy(&self, at: SocketAddr, policy: PortPolicy) {
         self.reserved().get_mut(&at).expect("only a reserved address has a policy").policy = policy;
+    }
+
+    /// Adds a preamble to the policy of an address. Call it after [`set_policy`](Self::set_policy), which has the same conditions.
+    #[doc(hidden)]
+    pub fn set_preamble(&self, at: SocketAddr, preamble: Arc<dyn Preamble>) {
+        self.set_policy(at, PortPolicy { preamble: Some(preamble), ..self.policy(at) });
     }
 
     pub(super) fn policy(&self, at: SocketAddr) -> PortPolicy {

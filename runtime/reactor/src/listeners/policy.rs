@@ -1,5 +1,6 @@
-//! The rules that apply to a connection before the service sees it: TLS, and the limit on connections per client address.
+//! The rules that apply to a connection before the service sees it: a proxy's preamble, TLS, and the limit on connections per client address.
 
+use super::preamble::Preamble;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -17,6 +18,8 @@ pub struct PortPolicy {
     /// Another reserved address whose connections the service receives under the same listener id. That address has its
     /// own policy, so a service with one listener can have a plain port and a TLS port.
     pub second_port: Option<SocketAddr>,
+    /// The header with which proxies name their clients. The other rules apply after it.
+    pub(crate) preamble: Option<Arc<dyn Preamble>>,
 }
 
 /// Whether the clients of a port use TLS.
@@ -56,7 +59,7 @@ impl AddressLimit {
     }
 
     /// Returns `None` if the client has reached the limit.
-    pub(super) fn admit(&self, address: IpAddr) -> Option<AddressPermit> {
+    pub(crate) fn admit(&self, address: IpAddr) -> Option<AddressPermit> {
         let client = match address.to_canonical() {
             IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
             ip @ IpAddr::V4(_) => ip,
