@@ -66,7 +66,8 @@ class ManualReplica(contextlib.ExitStack):
 
 @contextlib.contextmanager
 def proxied(*options):
-    """Yields a client, a balancer and its replica."""
+    """Yields a client, a balancer and its replica. The balancer streams all bodies, so that the replica sees each step."""
+    options = ("--request-buffering", "off", *options)
     replica = ManualReplica()
     address = f"127.0.0.1:{replica.listener.getsockname()[1]}"
     with replica, Balancer("--replica-address", address, "--connect-timeout", "30s", *options) as balancer:

@@ -80,7 +80,7 @@ def test_a_gigabyte_up_in_chunks_when_either_side_stalls():
         told.append(count)
         conn.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
-    with beside(Origin(serve)) as balancer:
+    with beside(Origin(serve), "--request-buffering", "off") as balancer:
         balancer.settled(1)
 
         def send():

@@ -11,7 +11,8 @@ import socket
 import pytest
 from support.waiting import until
 
-from balancer.routed import serving, text_of
+from balancer.other_proxies import nginx
+from balancer.routed import fetch, serving, text_of
 from balancer.server import watched
 
 CONFIG = """
@@ -34,25 +35,78 @@ def response_of(connection):
 
 
 def temporary_files(balancer):
-    links = []
+    """Returns the size of each file that holds a body."""
+    sizes = []
     for name in os.listdir(f"/proc/{balancer.pid}/fd"):
+        path = f"/proc/{balancer.pid}/fd/{name}"
         with contextlib.suppress(FileNotFoundError):
-            links.append(os.readlink(f"/proc/{balancer.pid}/fd/{name}"))
-    return [link for link in links if "/state/" in link and link.endswith("(deleted)")]
+            link = os.readlink(path)
+            if "/state/" in link and link.endswith("(deleted)"):
+                sizes.append(os.stat(path).st_size)
+    return sizes
 
 
 @pytest.mark.parametrize("disk", ["1gb", "100kb", "0"])
-def test_a_body_arrives_whole_whether_or_not_it_fits_on_the_disk(disk):
+def test_a_body_with_a_length_arrives_whole_whether_or_not_it_fits_on_the_disk(disk):
     with serving(CONFIG, "--buffer-disk", disk) as site:
         for size in [1, 32_768, 3_000_000]:
             body = text_of(size)
             digest, file = hashlib.sha256(body).hexdigest(), site.write("body", body)
-            chunked = site.seen("/", method="POST", body=(body[at : at + 50_001] for at in range(0, size, 50_001)))
-            assert chunked["digest"] == site.seen("/", method="PUT", body=body)["digest"] == digest
-            assert disk != "1gb" or chunked["headers"]["content-length"] == str(size)
+            assert site.seen("/", method="PUT", body=body)["digest"] == digest
             for options in [["--http2-prior-knowledge"], ["-H", "Expect: 100-continue", "--expect100-timeout", "300"]]:
                 assert json.loads(site.curl("/", *options, "--data-binary", f"@{file}"))["digest"] == digest
         until(lambda: not temporary_files(site.balancer), "the temporary files to be closed")
+
+
+@pytest.mark.parametrize("config", ["[app.shop]\nREPLICA", "REPLICA", CONFIG], ids=["section", "top", "body-max"])
+def test_a_body_without_a_length_gets_one_as_in_nginx(config, tmp_path):
+    with serving(config) as site:
+        assert site.seen("/", method="POST", body=iter([]))["headers"]["content-length"] == "0"
+        other = nginx(tmp_path, f"http://{site.replica.address}", "client_max_body_size 0; client_body_temp_path body;")
+        for size in [1, 32_768, 3_000_000]:
+            body = text_of(size)
+            chunks = [body[at : at + 50_001] for at in range(0, size, 50_001)]
+            answers = [fetch(at, "/", method="POST", body=iter(chunks)).body for at in [site.balancer.http, other]]
+            for option in ["--http2-prior-knowledge", "-HExpect: 100-continue"]:
+                file = site.write("body", body)
+                answers.append(site.curl("/", option, "-HTransfer-Encoding: chunked", "--data-binary", f"@{file}"))
+            for seen in map(json.loads, answers):
+                assert (seen["headers"]["content-length"], seen["headers"].get("transfer-encoding")) == (
+                    str(size),
+                    None,
+                )
+                assert seen["digest"] == hashlib.sha256(body).hexdigest()
+
+
+@pytest.mark.parametrize("config", ["[app.shop]\nREPLICA", CONFIG], ids=["default", "body-max"])
+def test_a_body_without_a_length_is_refused_if_it_cannot_be_buffered(config):
+    post = lambda size: site.get("/", method="POST", body=iter([bytes(size)])).status
+    with serving(config, "--buffer-disk", "1mb") as site:
+        assert post(2_000_000) == 413
+        until(lambda: not temporary_files(site.balancer), "the refused body to free its space")
+        with site.connect() as other:
+            other.sendall(b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\n" + bytes(700_000))
+            until(lambda: any(size > 600_000 for size in temporary_files(site.balancer)), "the body to be on disk")
+            assert post(900_000) == 503
+            assert site.replica.begun == []
+        until(lambda: post(900_000) == 200, "the space to be free")
+
+
+@pytest.mark.parametrize(
+    ("setting", "headers"),
+    [
+        ("request-buffering = false", "Transfer-Encoding: chunked"),
+        ("", "Transfer-Encoding: chunked\r\nContent-Type: application/grpc"),
+        ("", "Transfer-Encoding: chunked\r\nContent-Type: application/connect+proto"),
+        ("", "Transfer-Encoding: chunked\r\nConnection: upgrade\r\nUpgrade: chat"),
+        ("", "Content-Length: 100"),
+    ],
+    ids=["off", "grpc", "connect", "upgrade", "length"],
+)
+def test_other_bodies_are_streamed(setting, headers):
+    with serving(f"[app.shop]\nREPLICA\n{setting}") as site, site.connect() as connection:
+        connection.sendall(f"POST /open HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n1\r\na\r\n".encode())
+        until(lambda: site.replica.begun == ["/open"], "the unfinished request to reach the replica")
 
 
 def test_a_replica_sees_a_request_only_when_its_body_is_complete():

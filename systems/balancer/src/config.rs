@@ -12,7 +12,7 @@ mod timeouts;
 mod versions;
 
 pub use balancing::{BalancingConfig, KeyFrom};
-pub use handling::{FastCgi, Files, FixedResponse, Handling, InnerRoute, Rewrite};
+pub use handling::{FastCgi, Files, FixedResponse, Handling, InnerRoute, RequestBuffering, Rewrite};
 pub use health::{HealthCheck, HealthConfig};
 pub use host::{Host, Output, OutputLine, OutputQuery, Run};
 pub use inspector::Inspector;

@@ -3,7 +3,7 @@
 
 use super::option_values::{header_name, network};
 use super::rule_options::{OrEmpty, given, or_empty};
-use balancer::{Access, AccessRule, FastCgi, Files, ForwardAuth, Handling, HeaderRule};
+use balancer::{Access, AccessRule, FastCgi, Files, ForwardAuth, Handling, HeaderRule, RequestBuffering};
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use cli::options::values;
@@ -67,7 +67,8 @@ pub(super) struct HandlingOptions {
     /// Maximum size of a request body, such as 50mb; 0 for no limit. A larger body gets status 413 [default: no limit]
     #[arg(long, env = "RINGWISE_BODY_MAX", value_name = "BYTES", value_parser = values::size)]
     body_max: Option<usize>,
-    /// Receive a request's body before the request occupies a replica [default: on with --body-max or FastCGI, otherwise off]
+    /// Receive a request's body before the request occupies a replica [default: on with --body-max or FastCGI, otherwise only for
+    /// bodies without a length]
     #[arg(long, env = "RINGWISE_REQUEST_BUFFERING", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
     request_buffering: Option<bool>,
     /// Buffer the response for a slow client, so that it occupies no replica. The header X-Accel-Buffering overrides this [default: on]
@@ -195,7 +196,11 @@ impl HandlingOptions {
             compresses: self.compress,
             uncompressed_types: self.compress_except.iter().map(|media| media.trim().into()).collect(),
             body_max: self.body_max.filter(|bytes| *bytes > 0).map(|bytes| bytes as u64),
-            buffers_requests: self.request_buffering.unwrap_or(self.body_max.is_some() || is_fastcgi),
+            request_buffering: match self.request_buffering {
+                Some(false) => RequestBuffering::Never,
+                None if self.body_max.is_none() && !is_fastcgi => RequestBuffering::WithoutLength,
+                Some(true) | None => RequestBuffering::Always,
+            },
             streams_responses: self.response_buffering == Some(false),
             rewrites_redirects: self.rewrite_redirects,
             adds_request_id: self.request_id,

@@ -6,7 +6,7 @@ use super::guard_warnings;
 use super::log_losses::recent_losses;
 use super::options::Serve;
 use super::state::State;
-use balancer::{Application, Config, Handling, Host as _, Inspector, Kind, Problem};
+use balancer::{Application, Config, Handling, Host as _, Inspector, Kind, Problem, RequestBuffering};
 use cli::process::logs::{self, Level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -73,7 +73,8 @@ impl Inspector for MachineInspector {
             }
         }
         let buffers = |handling: &Handling| {
-            handling.buffers_requests || !(handling.streams_responses || handling.lacks_replicas)
+            !handling.lacks_replicas
+                && (handling.request_buffering != RequestBuffering::Never || !handling.streams_responses)
         };
         if config.buffers.disk > 0 && apps.iter().flat_map(|(_, app)| handlings(app)).any(buffers) {
             add("", "the directory for buffers is unusable", self.buffer_problem());

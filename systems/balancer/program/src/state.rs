@@ -11,7 +11,7 @@
 
 mod capture;
 mod output_log;
-mod response_space;
+mod spare_space;
 mod user_sockets;
 
 use super::options::Serve;
@@ -320,8 +320,8 @@ impl Host for State {
         })
     }
 
-    fn check_response_space(&self, file: &File, used: u64) -> io::Result<()> {
-        response_space::check(file, used)
+    fn check_spare_space(&self, file: &File, used: u64) -> io::Result<()> {
+        spare_space::check(file, used)
     }
 
     fn output(&self, app: &str, query: &OutputQuery) -> Output {

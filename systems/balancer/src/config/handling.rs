@@ -33,8 +33,8 @@ pub struct Handling {
     pub uncompressed_types: Vec<Box<str>>,
     /// The longest request body in bytes.
     pub body_max: Option<u64>,
-    /// Whether a request's body is received before the request goes to a replica.
-    pub buffers_requests: bool,
+    /// The bodies that are received before their request goes to a replica.
+    pub request_buffering: RequestBuffering,
     /// Whether a replica waits for a slow client, instead of having its response buffered.
     pub streams_responses: bool,
     /// Whether requests and responses get `X-Request-Id`.
@@ -61,7 +61,7 @@ impl Handling {
             && self.files.as_ref().is_none_or(|files| files.falls_back_to_replicas || files.runs_scripts)
     }
 
-    /// Whether requests need only to be forwarded.
+    /// Whether requests with a known length need only to be forwarded.
     pub(crate) fn is_plain(&self) -> bool {
         self.routes.is_empty()
             && self.access.is_open()
@@ -69,8 +69,21 @@ impl Handling {
             && self.fastcgi.is_none()
             && self.body_max.is_none()
             && self.rewrites_redirects != Some(true)
-            && !(self.lacks_replicas || self.compresses || self.buffers_requests || self.adds_request_id)
+            && self.request_buffering != RequestBuffering::Always
+            && !(self.lacks_replicas || self.compresses || self.adds_request_id)
     }
+}
+
+/// Selects the request bodies that are buffered. A buffered body reaches the replica with its length.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RequestBuffering {
+    /// Only bodies without a length, which many applications would read as empty.
+    #[default]
+    WithoutLength,
+    /// All bodies, so that a slow upload occupies no replica.
+    Always,
+    /// No body, unless FastCGI needs its length.
+    Never,
 }
 
 /// A route within an application.

@@ -29,8 +29,8 @@ pub trait Host: Debug + Send + Sync {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Fails if the file system of a temporary file cannot spare more space for responses, which already take `_used` bytes.
-    fn check_response_space(&self, _file: &File, _used: u64) -> io::Result<()> {
+    /// Fails if the file system of a temporary file cannot spare more space for requests or for responses, which already take `_used` bytes.
+    fn check_spare_space(&self, _file: &File, _used: u64) -> io::Result<()> {
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ use crate::replica_id::PoolId;
 use crate::routing::{RouteError, Router};
 use crate::selection::Routes;
 use machine::Rng;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
@@ -28,8 +29,10 @@ pub(super) const BAD_PATH: &str = "The path has dot segments or an ambiguous enc
 pub(crate) struct App {
     pub(crate) name: Box<str>,
     pub(crate) config: Arc<Config>,
-    /// This is `None` if requests are only forwarded.
-    pub(super) routes: Option<Arc<Routes>>,
+    /// Whether a request needs no plan, unless its body has no length.
+    pub(super) is_plain: bool,
+    /// A plain application has no routes until a request needs them.
+    routes: OnceCell<Arc<Routes>>,
     /// The prefix that is removed from paths. It may be empty.
     pub(super) stripped: Box<str>,
     pub(super) metrics: AppMetrics,
@@ -47,7 +50,8 @@ impl App {
         Self {
             name: name.into(),
             config,
-            routes: None,
+            is_plain: true,
+            routes: OnceCell::new(),
             stripped: Box::default(),
             metrics: AppMetrics::default(),
             failure_log: FailureLog::default(),
@@ -68,9 +72,16 @@ impl App {
     fn configure(&mut self, config: Arc<Config>) {
         let has_variables =
             || config.rules.all_response_headers().iter().any(|rule| rule.variables().next().is_some());
-        self.routes = (!self.stripped.is_empty() || !config.handling.is_plain() || has_variables())
-            .then(|| Routes::new(&config, &self.stripped).into());
+        self.is_plain = self.stripped.is_empty() && config.handling.is_plain() && !has_variables();
         self.config = config;
+        self.routes.take();
+        if !self.is_plain {
+            self.routes();
+        }
+    }
+
+    pub(super) fn routes(&self) -> &Arc<Routes> {
+        self.routes.get_or_init(|| Routes::new(&self.config, &self.stripped).into())
     }
 
     /// Whether the pool is that of the active version or of the canary.

@@ -1,5 +1,5 @@
-//! The state of a request whose application has routes or any of their features. Other requests have no plan. The module `steps` creates
-//! and advances it.
+//! The state of a request whose application has routes or any of their features, or whose body is buffered. Other requests have no plan.
+//! The module `steps` creates and advances it.
 
 mod file_request;
 mod internal_redirect;

@@ -169,7 +169,8 @@ impl Proxy {
         {
             return self.send_redirect(conn, 308, &url, cx);
         }
-        if app.routes.is_none() || self.begin_plan(conn, head, text, cx) {
+        let needs_plan = !app.is_plain || (client.is_chunked && client.must_buffer(head, &app.config));
+        if !needs_plan || self.begin_plan(conn, head, text, cx) {
             self.prepare_forwarding(conn, head, cx);
         }
     }

@@ -44,9 +44,6 @@ impl Plan {
             .fastcgi
             .as_ref()
             .map(|fastcgi| Script::new(fastcgi, &inner_path, prefix, head, &client.address, trusted));
-        // FastCGI needs the length of a body in advance. A gRPC call may be a stream in both directions.
-        let is_call = client.is_grpc && (config.replicas.has_http2 || handling.other_app.is_some());
-        let must_buffer = (script.is_some() && client.is_chunked) || (handling.buffers_requests && !is_call);
         let negotiates = handling.compresses || handling.files.is_some();
         let values = RequestValues {
             head,
@@ -76,7 +73,7 @@ impl Plan {
             sends_fallback: false,
             values: values.for_response(config),
             script,
-            must_buffer,
+            must_buffer: client.must_buffer(head, config),
             expects_continue: head.expects_continue,
             encodings: if negotiates { Encodings::of(&head.fields) } else { Encodings::default() },
             has_weak_tag: handling.compresses
@@ -136,7 +133,7 @@ fn request_id(head: &RequestHead<'_>, is_trusted: bool, rng: &mut Rng) -> Box<st
 }
 
 impl Proxy {
-    /// Gives a request its plan, if its application needs one. `text` is the unparsed head. Returns false if the request has been refused.
+    /// Gives a request its plan. `text` is the unparsed head. Returns false if the request has been refused.
     pub(super) fn begin_plan(
         &mut self,
         conn: ConnId,
@@ -148,7 +145,7 @@ impl Proxy {
         let app = &self.apps[client.app];
         // A request has a plan already only after an internal redirect.
         let former_routes = client.plan.as_ref().map(|former| former.routes.clone());
-        let Some(routes) = former_routes.as_ref().or(app.routes.as_ref()) else { return true };
+        let routes = former_routes.as_ref().unwrap_or_else(|| app.routes());
         let Ok(mut selection) = routes.select(head) else {
             self.reject(conn, 400, BAD_PATH, cx);
             return false;
@@ -235,7 +232,7 @@ impl Proxy {
             self.send_refusal(conn, 404, "Not found", cx);
         } else if core::mem::take(&mut plan.must_buffer)
             && !client.body.is_done()
-            && (self.spool_disk.has_room() || (client.is_chunked && plan.script.is_some()))
+            && (client.is_chunked || self.spool_disk.has_room())
         {
             self.begin_buffering(conn, cx);
         } else if plan.script.is_some() && !client.translate_to_fastcgi(conn, cx) {

@@ -1,7 +1,8 @@
 //! Receives the body of a request before the request occupies a replica.
 //!
-//! A short body stays in memory, and a longer one goes to a temporary file. If the disk budget is used up or the disk fails, the request is
-//! sent with the part that has arrived, and the rest is streamed.
+//! A short body stays in memory, and a longer one goes to a temporary file. If the disk budget is used up or the disk fails, a request with
+//! a length is sent with the part that has arrived, and the rest is streamed. A request without a length is refused instead, because FastCGI
+//! and many WSGI applications would read its body as empty.
 //!
 //! Without such buffering, an HTTP/2 request still *gathers* a body of moderate size for a moment, so that one system call sends it. Each
 //! further send would wake the replica again, and a response before the last one would cost the connection. The body waits in the stream's
@@ -11,6 +12,7 @@ use super::Proxy;
 use super::client::{Client, Phase};
 use super::framing::write_body_piece;
 use super::plan::{FileTransfer, Job, Jobs, Product, Progress, RequestKey, Spool};
+use crate::config::{Config, RequestBuffering};
 use crate::http2::{GATHERED_BODY_MAX, is_stream};
 use crate::message::Context;
 use crate::rules::{HeadEditor, values_in};
@@ -24,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use web::files::FileBody;
 use wire::fastcgi;
-use wire::http::Version;
+use wire::http::{RequestHead, Version};
 
 /// Reading pauses while this many bytes wait for the previous write.
 const MEMORY_BYTES_MAX: usize = 128 * 1024;
@@ -32,7 +34,29 @@ const MEMORY_BYTES_MAX: usize = 128 * 1024;
 /// After this time, a gathering request is sent with the part that has arrived, and the rest is streamed.
 const GATHERING_TIMEOUT: Duration = Duration::from_millis(10);
 
+/// The media types of the Connect protocol's streams begin with this. Like gRPC calls, they may run in both directions at once.
+const CONNECT_STREAM: &[u8] = b"application/connect+";
+
 impl Client {
+    /// Whether the body of the request with this head is received before the request goes to a replica.
+    pub(super) fn must_buffer(&self, head: &RequestHead<'_>, config: &Config) -> bool {
+        let handling = &config.handling;
+        let is_duplex = || {
+            self.is_grpc
+                || head.upgrade.is_some()
+                || head.fields.get("content-type").is_some_and(|media| media.starts_with(CONNECT_STREAM))
+        };
+        match handling.request_buffering {
+            _ if self.is_chunked && handling.fastcgi.is_some() => true,
+            RequestBuffering::WithoutLength => self.is_chunked && !is_duplex(),
+            // A media type alone must not let a slow client occupy an HTTP/1.1 replica.
+            RequestBuffering::Always => {
+                !(self.is_grpc && (config.replicas.has_http2 || handling.other_app.is_some()))
+            }
+            RequestBuffering::Never => false,
+        }
+    }
+
     /// Whether the body spans several frames, and the client can send all of it without any reply.
     fn is_worth_gathering(&self, cx: &impl Context) -> bool {
         self.body
@@ -176,6 +200,9 @@ impl Proxy {
     fn continue_buffering(&mut self, key: RequestKey, cx: &mut impl Context) {
         let (disk_max, host) = (self.spool_disk.bytes_max, self.spool_disk.host.clone());
         let is_complete = self.client_of(key).is_some_and(|client| client.body.is_done());
+        // Unless the operator has asked for buffering, a visitor must not be able to fill a small disk or a tmpfs.
+        let spares_disk =
+            self.config_of(key.conn).handling.request_buffering == RequestBuffering::WithoutLength;
         let Some(spool) = self.spool_mut(key).filter(|spool| spool.writing.is_none()) else { return };
         if !spool.must_spill() {
             if is_complete {
@@ -186,8 +213,12 @@ impl Proxy {
         let Some(host) = host.filter(|_| spool.reserve(disk_max)) else { return self.end_buffering(key, cx) };
         let bytes = spool.writing.insert(core::mem::take(&mut spool.tail).into()).clone();
         let (file, offset) = (spool.file.clone(), spool.stored);
+        let reserved = spool.total_reserved();
         let write = move || {
             let file = file.map_or_else(|| host.temporary_file().map(Arc::new), Ok)?;
+            if spares_disk {
+                host.check_spare_space(&file, reserved)?;
+            }
             file.write_all_at(&bytes, offset).map(|()| Product::File(file))
         };
         self.jobs.run(Job::Spill(key), write, cx);
@@ -210,10 +241,7 @@ impl Proxy {
                 self.log_failure(key.conn, format_args!("a request was not buffered"), &cause, cx);
                 if is_shortage(&error) {
                     cx.runtime_requests().descriptor_reserve(ReserveRequest::Reclaim);
-                    // FastCGI needs the length of a body in advance.
-                    if self.client_of(key).is_some_and(|client| {
-                        client.is_chunked && client.is_fastcgi() && !client.body.is_done()
-                    }) {
+                    if self.client_of(key).is_some_and(|client| client.is_chunked && !client.body.is_done()) {
                         return self.send_error_response(key.conn, 503, OUT_OF_RESOURCES, cx);
                     }
                 }
@@ -222,23 +250,20 @@ impl Proxy {
         }
     }
 
+    /// Sends the request on, with its whole body or with the part that could be buffered.
     fn end_buffering(&mut self, key: RequestKey, cx: &mut impl Context) {
-        let Some(length) = self.spool_mut(key).map(|spool| spool.stored + spool.tail.len() as u64) else {
-            return;
-        };
+        let Some(length) = self.spool_mut(key).map(|spool| spool.length()) else { return };
         let Some(client) = self.client_of(key) else { return };
-        if client.body.is_done() && core::mem::take(&mut client.is_chunked) {
+        if client.is_chunked && !client.body.is_done() {
+            let status = if length > self.spool_disk.bytes_max { 413 } else { 503 };
+            let cause =
+                "a body without a length does not fit on the disk; see buffer-disk and request-buffering";
+            return self.send_private_error(key.conn, status, cause, cx);
+        }
+        if core::mem::take(&mut client.is_chunked) {
             let mut head = HeadEditor::new(&mut client.buffer);
             ["transfer-encoding", "trailer"].into_iter().for_each(|name| head.remove(name));
             head.add("Content-Length", length.to_string());
-        }
-        if client.is_chunked && client.is_fastcgi() {
-            return self.send_private_error(
-                key.conn,
-                507,
-                "a body of unknown length does not fit on the disk; see buffer-disk",
-                cx,
-            );
         }
         self.proceed(key.conn, cx);
     }
@@ -254,8 +279,6 @@ impl Proxy {
             if client.body.is_done() && plan.spool.is_none() {
                 client.buffer.extend(fastcgi::BODY_END);
             }
-        } else if client.is_chunked && !body.is_empty() {
-            wire::http::chunk::write(&mut client.buffer, body);
         } else {
             client.buffer.extend_from_slice(body);
         }
@@ -279,7 +302,7 @@ impl Proxy {
             && let Some(spool) = &mut plan.spool
             && let Some(transfer) = &mut spool.sending
         {
-            let direct = (plan.script.is_none() && !client.is_chunked).then_some(to);
+            let direct = plan.script.is_none().then_some(to);
             let bytes =
                 match transfer.advance(direct, Job::Upload(plan.key, client.attempts), &mut self.jobs, cx) {
                     Progress::Waiting => return,

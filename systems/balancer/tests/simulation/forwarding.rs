@@ -1,6 +1,6 @@
 //! Tests forwarding between clients and replicas, and the behaviour when no replica is available.
 
-use balancer::{Balancer, Config, Driver};
+use balancer::{Balancer, Config, Driver, RequestBuffering};
 use machine::{Address, DisconnectReason, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
@@ -123,7 +123,9 @@ fn reload_updates_proxy_trust_on_open_connections() {
 fn trailers_pass_in_both_directions() {
     let response =
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\nDigest: b\r\nHost: b\r\n\r\n";
-    let (mut sim, received) = simulation(1, config(), response);
+    let mut config = config();
+    config.handling.request_buffering = RequestBuffering::Never;
+    let (mut sim, received) = simulation(1, config, response);
     let body = "Transfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\nDigest: a\r\nContent-Length: 9\r\n\r\n";
     let text =
         fetch(&mut sim, &format!("POST / HTTP/1.1\r\nHost: a\r\nConnection: te\r\nTE: trailers\r\n{body}"));

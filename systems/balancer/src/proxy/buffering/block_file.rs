@@ -77,7 +77,7 @@ impl BlockFile {
             missing => missing.insert(host.temporary_file()?),
         };
         if !self.has_failed {
-            host.check_response_space(file, self.reservation.total() - (blocks.len() * BLOCK_BYTES) as u64)?;
+            host.check_spare_space(file, self.reservation.total() - (blocks.len() * BLOCK_BYTES) as u64)?;
         }
         assert!(
             blocks.iter().rev().skip(1).all(|block| block.len() == BLOCK_BYTES),

@@ -12,7 +12,7 @@ const SPILL_BYTES: usize = 32 * 1024;
 /// While a core buffers more bodies than this, each moves to its file once it has [`CROWDED_SPILL_BYTES`].
 const CROWDED_COUNT: usize = 256;
 const CROWDED_SPILL_BYTES: usize = 2048;
-/// Further bodies are streamed, unless FastCGI needs their length.
+/// Further bodies are streamed, unless they lack a length.
 const COUNT_MAX: usize = 4096;
 
 /// The place and the budget of one core's temporary files.
@@ -82,6 +82,16 @@ impl Spool {
     pub(crate) fn must_spill(&self) -> bool {
         self.tail.len()
             >= if Arc::strong_count(&self.usage) > CROWDED_COUNT { CROWDED_SPILL_BYTES } else { SPILL_BYTES }
+    }
+
+    /// Returns the number of bytes received. No write may be in progress.
+    pub(crate) fn length(&self) -> u64 {
+        self.stored + self.tail.len() as u64
+    }
+
+    /// Returns the bytes that the files of all requests have reserved.
+    pub(crate) fn total_reserved(&self) -> u64 {
+        self.reservation.total()
     }
 
     /// Reserves disk space for the tail. Returns false if all files together would then exceed `bytes_max`.

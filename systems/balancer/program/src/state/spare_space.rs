@@ -1,19 +1,19 @@
-//! Keeps buffered responses from filling a file system, or the memory of a container.
+//! Keeps buffered bodies from filling a file system, or the memory of a container.
 
 use reactor::cgroup::ContainerLimits;
 use std::fs::File;
 use std::io;
 use std::sync::LazyLock;
 
-/// Responses leave as many bytes free as they take, up to this number, because uploads, logs and deploys need the same disk.
+/// Bodies leave as many bytes free as they take, up to this number, because applications, logs and deploys need the same disk.
 const RESERVE_MAX: u64 = 256 << 20;
-/// Files in a tmpfs cannot be evicted, so responses may fill only one part in this many of a container's memory with them.
+/// Files in a tmpfs cannot be evicted, so bodies may fill only one part in this many of a container's memory with them.
 const MEMORY_PARTS: u64 = 8;
 
 static MEMORY_MAX: LazyLock<u64> =
     LazyLock::new(|| ContainerLimits::of_this_process().memory.unwrap_or(u64::MAX));
 
-/// Fails if responses, which take `used` bytes, must not grow in the file system of `file`.
+/// Fails if the bodies of requests or of responses, which take `used` bytes, must not grow in the file system of `file`.
 pub(super) fn check(file: &File, used: u64) -> io::Result<()> {
     let Ok(disk) = rustix::fs::fstatfs(file) else { return Ok(()) };
     if disk.f_type == nix::libc::TMPFS_MAGIC && used > *MEMORY_MAX / MEMORY_PARTS {
