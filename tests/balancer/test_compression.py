@@ -7,7 +7,7 @@ import zlib
 import pytest
 from support.timeouts import WAIT_SECONDS_MAX
 
-from balancer.routed import serving, text_of
+from balancer.routed import Echo, origin, serving, text_of
 
 GZIP = {"Accept-Encoding": "gzip"}
 
@@ -53,11 +53,11 @@ def test_some_responses_stay_as_they_are(site, path):
 
 def test_caches_can_tell_the_encodings_apart(site):
     site.write("page.html", text_of(999))
-    for path in ['/?size=999&ETag="v1"&Vary=Cookie', "/page.html"]:
+    for path, form in [('/?size=999&ETag="v1"&Vary=Cookie', '"{}-ringwise-gzip"'), ("/page.html", 'W/"{}"')]:
         plain, packed, head = site.get(path), site.get(path, GZIP), site.get(path, GZIP, method="HEAD")
         assert gzip.decompress(packed.body) == plain.body
         assert all("Accept-Encoding" in response.headers.get_all("Vary") for response in [plain, packed, head])
-        assert packed.headers["ETag"] == head.headers["ETag"] == "W/" + plain.headers["ETag"]
+        assert packed.headers["ETag"] == head.headers["ETag"] == form.format(plain.headers["ETag"].strip('"'))
         assert packed.headers["Accept-Ranges"] is None
     unchanged = site.get("/page.html", {**GZIP, "If-None-Match": packed.headers["ETag"]})
     assert (unchanged.status, unchanged.headers["ETag"], unchanged.headers["Vary"]) == (
@@ -66,6 +66,42 @@ def test_caches_can_tell_the_encodings_apart(site):
         "Accept-Encoding",
     )
     assert site.get("/page.html", {**GZIP, "Range": "bytes=5-9"}).body == text_of(10)[5:]
+
+
+class Document(Echo):
+    """Compares the conditions of a request literally with the tag in its `X-Tag`."""
+
+    def do_GET(self):
+        tag = self.headers["X-Tag"]
+        names = lambda condition: tag in self.headers.get(condition, "").split(", ")
+        if "If-Match" in self.headers and not names("If-Match"):
+            status = 412
+        else:
+            status = 304 if names("If-None-Match") else 206 if names("If-Range") else 200
+        self.send(status, text_of(999), {"ETag": tag})
+
+    do_PUT = do_GET
+
+
+@pytest.mark.parametrize("tag", ['"v1"', 'W/"v1"', '"v1-gzip"', "v1"])
+def test_a_replica_receives_the_tag_that_it_has_issued(tag):
+    routes = 'route = [{ method = "PUT", compress = false }]'
+    with (
+        origin(Document) as replica,
+        serving(f'[app.api]\nreplica-address = "{replica.address}"\ncompress = true\n{routes}') as site,
+    ):
+        for encoding in ["zstd", "br", "gzip", "identity"]:
+            common = {"Accept-Encoding": encoding, "X-Tag": tag}
+            held = site.get("/", common).headers["ETag"]
+            for condition in [held, f'"other", {held}']:
+                assert site.get("/", common | {"If-Match": condition}, method="PUT").status == 200
+                assert site.get("/", common | {"If-Match": condition, "X-Tag": '"v2"'}, method="PUT").status == 412
+                unchanged = site.get("/", common | {"If-None-Match": condition})
+                assert (unchanged.status, unchanged.headers["ETag"]) == (304, held)
+            if encoding != "identity" and not tag.startswith("W/"):
+                # A range of the original must not continue a compressed download.
+                for condition, status in [("If-Range", 200), ("If-Match", 412)]:
+                    assert site.get("/", common | {"Range": "bytes=5-", condition: held}).status == status
 
 
 def test_a_stream_is_passed_on_as_it_arrives_and_the_connection_stays_usable(site):

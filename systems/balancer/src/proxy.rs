@@ -25,6 +25,7 @@ mod compressing;
 mod control_requests;
 mod delivery;
 mod downloads;
+mod entity_tags;
 mod error_responses;
 mod failure_log;
 mod fastcgi;

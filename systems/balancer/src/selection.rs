@@ -39,6 +39,8 @@ pub(crate) struct Routes {
     /// Whether the path makes a difference.
     reads_path: bool,
     pub(crate) has_internal_route: bool,
+    /// Whether any route compresses responses. A client may send their tags to any other route.
+    pub(crate) compresses: bool,
     /// Whether any route has static files or scripts.
     has_files: bool,
     /// The headers that only a password check or an authentication service may set. They are removed on every route.
@@ -86,6 +88,7 @@ impl Routes {
         Self {
             identity_headers: services.flat_map(|service| service.headers.clone()).chain(user).collect(),
             has_internal_route: handlings().any(|handling| handling.access.internal.value().is_some()),
+            compresses: handlings().any(|handling| handling.compresses),
             has_files: handlings().any(|handling| handling.files.is_some() || handling.fastcgi.is_some()),
             index: PathIndex::default(),
             guards: GuardTable::new(&routes),

@@ -4,6 +4,7 @@
 //! loop. The response ends with its last step, which may be after the replica has been released.
 
 use super::client::Client;
+use super::entity_tags;
 use super::plan::{Plan, RequestKey};
 use crate::compression::{Compressor, LongResponses, SpareEncoders};
 use crate::connection_table::ConnectionTable;
@@ -30,6 +31,8 @@ pub(super) struct Body {
     pub(super) length: Option<u64>,
     pub(super) asked: Asked,
     pub(super) version: Version,
+    /// Whether the body is a static file, rather than a replica's.
+    pub(super) is_file: bool,
 }
 
 impl Plan {
@@ -41,12 +44,15 @@ impl Plan {
             let Some(compressor) = Compressor::new(encoding, body.length, long) else { return };
             self.compressor = Some(compressor.into());
         }
-        declare_encoding(head, encoding);
+        declare_encoding(head, encoding, body);
         head.set("Transfer-Encoding", "chunked");
     }
 
     /// Returns the encoding for the body, if it is to be compressed, and makes the edits that the head needs either way.
     pub(super) fn choose_encoding(&self, head: &mut HeadEditor<'_>, body: Body) -> Option<Encoding> {
+        if body.status == 304 {
+            entity_tags::match_held(head, &self.held_tags, self.encodings);
+        }
         let has = |name, token| head.values(name).any(|value| has_token(value, token));
         let is_fixed =
             ["content-encoding", "trailer"].into_iter().any(|name| head.values(name).next().is_some())
@@ -61,29 +67,17 @@ impl Plan {
         // An HTTP/1.0 client knows no chunks, and could not detect a truncated body. A range refers to the uncompressed bytes.
         let encoding =
             self.encodings.iter().next().filter(|_| body.version == Version::Http11 && body.status != 206)?;
-        if body.status == 304 && self.has_weak_tag {
-            weaken_tag(head);
-        }
         (body.status != 304).then_some(encoding)
     }
 }
 
 /// Edits the head for a compressed body. The caller must add the framing.
-pub(super) fn declare_encoding(head: &mut HeadEditor<'_>, encoding: Encoding) {
+pub(super) fn declare_encoding(head: &mut HeadEditor<'_>, encoding: Encoding, body: Body) {
     ["content-length", "accept-ranges", "content-digest", "content-md5", "digest", "repr-digest"]
         .into_iter()
         .for_each(|name| head.remove(name));
     head.add("Content-Encoding", encoding.name());
-    weaken_tag(head);
-}
-
-/// A strong validator promises the same bytes. The weak form still matches in `If-None-Match`, also at the replica.
-fn weaken_tag(head: &mut HeadEditor<'_>) {
-    let weak =
-        head.values("etag").next().filter(|tag| !tag.starts_with(b"W/")).map(|tag| [b"W/", tag].concat());
-    if let Some(tag) = weak {
-        head.set("ETag", tag);
-    }
+    entity_tags::distinguish(head, encoding, body.is_file);
 }
 
 /// The state of a response after a step.

@@ -243,6 +243,7 @@ impl Proxy {
             length: Some(response.size),
             asked: client.asked,
             version: client.version,
+            is_file: true,
         };
         let is_compressible = plan.config.handling.compresses_type(response.media.as_bytes());
         let encoding = if is_compressible { plan.choose_encoding(&mut head, body) } else { None };
@@ -255,7 +256,7 @@ impl Proxy {
             }
             Some(Source::Memory(content)) => {
                 if let Some(encoding) = encoding {
-                    compressing::declare_encoding(&mut head, encoding);
+                    compressing::declare_encoding(&mut head, encoding, body);
                     head.add("Content-Length", content.bytes().len().format_into(&mut NumBuffer::new()));
                 }
                 plan.content = Some((content, 0));

@@ -63,8 +63,8 @@ pub(crate) struct Plan {
     /// Whether the client waits for status 100 before it sends the body.
     pub(crate) expects_continue: bool,
     pub(crate) encodings: Encodings,
-    /// Whether the client has a weak validator, and so probably a compressed copy.
-    pub(crate) has_weak_tag: bool,
+    /// The request's `If-None-Match`, if its response may be compressed.
+    pub(crate) held_tags: Box<[u8]>,
     pub(crate) request_id: Option<Box<str>>,
     /// The cookies that the authentication service has set.
     pub(crate) cookies: Vec<Box<str>>,

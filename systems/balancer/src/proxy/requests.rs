@@ -189,7 +189,7 @@ impl Proxy {
             Err(_) => return self.reject(conn, 400, "the request cannot be forwarded", cx),
         }
         if let Some(plan) = &client.plan {
-            plan.edit_request(&mut client.buffer);
+            plan.edit_request(&mut client.buffer, &head.fields);
             let other = plan.config.handling.other_app.as_deref().and_then(|name| self.apps.find(name));
             client.app = other.unwrap_or(client.app);
         }

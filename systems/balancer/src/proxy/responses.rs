@@ -224,6 +224,7 @@ impl Proxy {
                     length,
                     asked: client.asked,
                     version: client.version,
+                    is_file: false,
                 };
                 plan.begin_compression(&mut edited, body, &self.long_responses);
                 upstream.is_chunked |= plan.compressor.is_some();

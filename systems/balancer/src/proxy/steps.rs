@@ -8,6 +8,7 @@
 use super::Proxy;
 use super::applications::{App, BAD_PATH};
 use super::client::{Client, Phase};
+use super::entity_tags;
 use super::error_responses::OwnResponse;
 use super::guarding::Verdict;
 use super::plan::{FileRequest, Job, Plan, RequestKey, Script};
@@ -20,7 +21,7 @@ use machine::{ConnId, Parcel, Rng};
 use std::io;
 use std::sync::Arc;
 use web::encoding::Encodings;
-use wire::http::{Body, Framing, Limits, RequestHead};
+use wire::http::{Body, Fields, Framing, Limits, RequestHead};
 
 const REQUEST_ID: &str = "X-Request-Id";
 /// A longer ID from a trusted proxy is replaced.
@@ -44,6 +45,7 @@ impl Plan {
             .fastcgi
             .as_ref()
             .map(|fastcgi| Script::new(fastcgi, &inner_path, prefix, head, &client.address, trusted));
+        let held_tags = handling.compresses.then(|| head.fields.get("if-none-match")).flatten();
         let negotiates = handling.compresses || handling.files.is_some();
         let values = RequestValues {
             head,
@@ -76,8 +78,7 @@ impl Plan {
             must_buffer: client.must_buffer(head, config),
             expects_continue: head.expects_continue,
             encodings: if negotiates { Encodings::of(&head.fields) } else { Encodings::default() },
-            has_weak_tag: handling.compresses
-                && head.fields.get("if-none-match").is_some_and(|tag| tag.starts_with(b"W/")),
+            held_tags: held_tags.unwrap_or_default().into(),
             request_id: None,
             cookies: Vec::new(),
             spool: None,
@@ -99,8 +100,13 @@ impl Plan {
     }
 
     /// Edits the head for the replica, before the header rules apply.
-    pub(super) fn edit_request(&self, head: &mut Vec<u8>) {
+    pub(super) fn edit_request(&self, head: &mut Vec<u8>, fields: &Fields<'_>) {
         let mut head = HeadEditor::new(head);
+        if self.routes.compresses
+            && fields.iter().any(|field| matches!(field.name(), [b'i' | b'I', b'f' | b'F', ..]))
+        {
+            entity_tags::restore(&mut head);
+        }
         self.routes.identity_headers.iter().for_each(|name| head.remove(name));
         if let Some(id) = &self.request_id {
             head.set(REQUEST_ID, id.as_bytes());
