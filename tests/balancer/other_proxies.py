@@ -17,7 +17,7 @@ error_log stderr;
 events {}
 http {
     access_log off;
-    server { listen 127.0.0.1:PORT; location / { proxy_http_version 1.1; proxy_pass URL; DIRECTIVES } }
+    server { listen 127.0.0.1:PORT LISTEN; location / { proxy_http_version 1.1; proxy_pass URL; DIRECTIVES } }
 }
 """
 
@@ -34,11 +34,11 @@ http://:PORT {
 """
 
 
-def nginx(folder: Path, url: str, directives: str = "") -> tuple[str, int]:
-    """Starts nginx with these further directives in its only location, and returns its address."""
+def nginx(folder: Path, url: str, directives: str = "", listen: str = "") -> tuple[str, int]:
+    """Starts nginx with further directives in its only location and parameters of `listen`. Returns its address."""
     port = claim()
     text = NGINX_CONF.replace("PORT", str(port)).replace("URL", url).replace("DIRECTIVES", directives)
-    (folder / "nginx.conf").write_text(text)
+    (folder / "nginx.conf").write_text(text.replace("LISTEN", listen))
     start_server(["nginx", "-p", ".", "-c", "nginx.conf"], port, cwd=folder)
     return "127.0.0.1", port
 

@@ -18,7 +18,7 @@ pub use host::{Host, Output, OutputLine, OutputQuery, Run};
 pub use inspector::Inspector;
 pub use lifecycle::{LAST_DRAIN, Lifecycle};
 pub(crate) use lifecycle::{Role, Words};
-pub use ports::{AdminConfig, ForwardedHeaders, TrafficConfig};
+pub use ports::{AdminConfig, ClientIpFrom, ForwardedHeaders, TrafficConfig};
 pub use replicas::{Docker, Driver, ReplicaConfig, parse_address};
 pub use timeouts::Timeouts;
 pub use versions::{Application, History};

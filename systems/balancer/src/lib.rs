@@ -30,6 +30,7 @@
 //! | the path of a request | `proxy::requests`, `proxy::responses`, `proxy::delivery` |
 //! | retries, timeouts, errors, buffered responses | `proxy`, `timer`, `proxy::buffering` |
 //! | the guards of the file that answers a request | `selection::answer` |
+//! | the visitor's address, and the forwarding headers | `proxy::visitor`, `proxy::forwarded` |
 //! | the redirect to HTTPS | `proxy::https` |
 //! | start, replacement, removal and hot upgrade of replicas | `replicas` |
 //! | health checks and ejection | `health` |
@@ -79,10 +80,10 @@ pub use access_log::{AccessLogConfig, AccessLogFormat, LogField, LogSink, Sample
 pub use balancing::hash_ring::{HashPair, HashRing, RING_REPLICAS_MAX};
 pub use balancing::{Algorithm, ChoiceReason, FULL_WEIGHT, Key, KeyOwners, Load, choose, mean_bound};
 pub use config::{
-    AdminConfig, Application, BalancingConfig, Config, Docker, Driver, FastCgi, Files, FixedResponse,
-    ForwardedHeaders, Handling, HealthCheck, HealthConfig, History, Host, InnerRoute, Inspector, KeyFrom,
-    LAST_DRAIN, Lifecycle, Output, OutputLine, OutputQuery, ReplicaConfig, RequestBuffering, Rewrite, Run,
-    Timeouts, TrafficConfig, parse_address,
+    AdminConfig, Application, BalancingConfig, ClientIpFrom, Config, Docker, Driver, FastCgi, Files,
+    FixedResponse, ForwardedHeaders, Handling, HealthCheck, HealthConfig, History, Host, InnerRoute,
+    Inspector, KeyFrom, LAST_DRAIN, Lifecycle, Output, OutputLine, OutputQuery, ReplicaConfig,
+    RequestBuffering, Rewrite, Run, Timeouts, TrafficConfig, parse_address,
 };
 pub use control::replica_names::is_hostname;
 pub use control::{

@@ -39,6 +39,7 @@ mod https;
 mod interruptions;
 mod log_entries;
 mod logins;
+mod lookalikes;
 mod place;
 mod plan;
 mod private_upstreams;
@@ -56,6 +57,7 @@ mod streams;
 mod timeouts;
 mod uploads;
 mod upstream;
+mod visitor;
 
 use crate::access_log::AccessLog;
 use crate::balancing::ReplicaView;
@@ -206,9 +208,7 @@ impl Proxy {
         self.access_log.reload(config.logs.access.as_ref());
         self.spool_disk.bytes_max = config.buffers.disk;
         self.response_buffers.reload(config, shard);
-        self.clients
-            .values_mut()
-            .for_each(|client| client.address.set_trust(&config.traffic.trusted_proxies));
+        self.clients.values_mut().for_each(|client| client.address.set_trust(&config.traffic));
         for (id, pool) in self.pools.iter_mut() {
             pool.view.reload(&self.apps[pool.app].config);
             // The in-flight limit may have been raised.

@@ -16,7 +16,7 @@ pub use affinity::{AffinityCookie, SameSite};
 pub use error_pages::ErrorPage;
 pub(crate) use error_pages::prefers_html;
 pub use headers::HeaderRule;
-pub(crate) use headers::{HeadEditor, is_same_name, values_in};
+pub(crate) use headers::{HeadEditor, RESERVED_HEADERS, is_same_name, values_in};
 pub use rate_limit::RateLimit;
 pub(crate) use rate_limit::{Bucket, Buckets};
 pub use redirects::Redirect;

@@ -43,7 +43,7 @@ const DIRECTIVES: &[(&str, &str)] = &[
     ("auth-request*", "use forward-auth and forward-auth-headers"),
     ("limit-req*", "use rate-limit and rate-limit-burst"),
     ("limit-conn*", "use max-connections-per-address"),
-    ("set-real-ip-from real-ip-*", "use trusted-proxy"),
+    ("set-real-ip-from real-ip-* proxy-protocol", "use trusted-proxy and client-ip-from"),
     ("ip-hash hash sticky", "use key, such as key = \"client-ip\""),
     ("least-conn", "use ring = \"p2c\""),
     ("ssl ssl-certificate*", "use tls-cert, tls-key and tls-port, or acme-email"),

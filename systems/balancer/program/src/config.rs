@@ -9,9 +9,9 @@ use super::state::State;
 use super::stop_times::{QUEUE, StopTimes};
 use super::tls::replica_address;
 use balancer::{
-    AccessLogConfig, AdminConfig, Algorithm, BalancingConfig, Config, Docker, Driver, ForwardedHeaders,
-    HashPair, HealthCheck, HealthConfig, KeyFrom, LogSink, REPLICAS_MAX, RING_REPLICAS_MAX, ReplicaConfig,
-    Route, Timeouts, TrafficConfig,
+    AccessLogConfig, AdminConfig, Algorithm, BalancingConfig, ClientIpFrom, Config, Docker, Driver,
+    ForwardedHeaders, HashPair, HealthCheck, HealthConfig, KeyFrom, LogSink, REPLICAS_MAX, RING_REPLICAS_MAX,
+    ReplicaConfig, Route, Timeouts, TrafficConfig,
 };
 use cli::network::ports::{Guard, Ports};
 use cli::options;
@@ -434,6 +434,12 @@ impl Serve {
         traffic.limits.target_max = head_max;
         traffic.limits.fields_max = headers_max;
         traffic.trusted_proxies = self.trusted_proxy.clone();
+        traffic.client_ip_from = self.client_ip_from.clone();
+        if self.trusted_proxy.is_empty() && self.client_ip_from != ClientIpFrom::XForwardedFor {
+            return Err(ExitError::misuse(
+                "--client-ip-from needs --trusted-proxy, which lists the proxies that report addresses",
+            ));
+        }
         traffic.forwarded_headers = ForwardedHeaders { x_forwarded, forwarded, via };
         traffic.redirects_to_https = self.redirects_to_https()?;
         traffic.allows_plain_hosts = self.https_redirect == Some(false) && self.second_port().is_some();

@@ -39,7 +39,7 @@ pub(super) const HELP: Help = Help {
                 (
                     "Requests and responses",
                     "redirect rewrite-redirects request-header response-header compress* error-page request-id trusted-proxy \
-                     x-forwarded forwarded via",
+                     client-ip-from x-forwarded forwarded via",
                 ),
                 ("Admitting clients", "allow deny basic-auth-file forward-auth* rate-limit* maintenance*"),
                 (

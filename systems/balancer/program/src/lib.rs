@@ -20,6 +20,7 @@ mod log_losses;
 mod nginx_warnings;
 mod option_values;
 mod options;
+mod proxy_protocol;
 mod reload;
 mod route_options;
 mod routes;
@@ -40,11 +41,13 @@ use cli::process::logs::{self, Level};
 use cli::process::service_manager;
 use machine::Metrics;
 use options::{Action, BeReplica, Cli, REPLICAS, Serve};
+use proxy_protocol::ProxyProtocol;
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig, UpgradeHandover};
 use reload::Reloader;
 use state::State;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The READY line, which announces that start-up is complete, is delayed by at most this long while the initial replicas become healthy.
@@ -148,9 +151,14 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     certificate_plan.create_store()?;
     let certificates = CertificateManager::new(managed, credentials, secure.unwrap_or(traffic).port())?;
     config.https = certificates.apply(certificate_plan);
-    let mut reloader =
-        Reloader::new(args, &config, certificates.clone(), &state, traffic, admin, count).with_pages(pages);
+    let proxy_protocol = ProxyProtocol::new(args).map(Arc::new);
+    let mut reloader = Reloader::new(args, &config, certificates.clone(), &state, traffic, admin, count)
+        .with_pages(pages)
+        .with_proxy_protocol(proxy_protocol.clone());
     let mut plan = common.runtime("balancer", config, ports.into_addresses());
+    if let Some(protocol) = proxy_protocol {
+        secure.into_iter().chain([traffic]).for_each(|at| plan.listen.set_preamble(at, protocol.clone()));
+    }
     plan.shutdown_timeout = args.shutdown_timeout();
     // The proxy sends a body on straight from the receive buffer, so each buffer costs one system call.
     (plan.limits.buffers, plan.limits.buffer_bytes) = (128, 128 << 10);

@@ -1,6 +1,6 @@
 //! Parsers for the balancer's option values. Each error message describes the values that are accepted.
 
-use balancer::KeyFrom;
+use balancer::{ClientIpFrom, KeyFrom};
 use cli::options::values;
 use machine::Signal;
 use std::time::Duration;
@@ -93,6 +93,19 @@ pub(super) fn key(text: &str) -> Result<KeyOption, String> {
         _ => return Err(format!("{text:?} is not one of request-id, path, client-ip, header:NAME, cookie")),
     };
     Ok(KeyOption::Request(from))
+}
+
+pub(super) fn client_ip_from(text: &str) -> Result<ClientIpFrom, String> {
+    match &*text.to_ascii_lowercase() {
+        "x-forwarded-for" => Ok(ClientIpFrom::XForwardedFor),
+        "forwarded" => Ok(ClientIpFrom::Forwarded),
+        // nginx has the second spelling.
+        "proxy-protocol" | "proxy_protocol" => Ok(ClientIpFrom::ProxyProtocol),
+        name if name.contains('_') || !is_header_name(name) => Err(format!(
+            "{text:?} is neither a header name without underscores, such as X-Real-IP, nor proxy-protocol"
+        )),
+        name => Ok(ClientIpFrom::Header(name.into())),
+    }
 }
 
 /// Reads a load factor and returns it in thousandths.

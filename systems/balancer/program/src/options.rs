@@ -5,13 +5,15 @@ use super::command_options::{AppCommand, CheckOptions};
 use super::container_cleanup::Sweep;
 use super::handling_options::HandlingOptions;
 use super::option_values::{
-    KeyOption, Statuses, buffer_memory, delay, factor, head_size, header_count, health_host, interval, key,
-    network, path, ports, signal, statuses, timeout,
+    KeyOption, Statuses, buffer_memory, client_ip_from, delay, factor, head_size, header_count, health_host,
+    interval, key, network, path, ports, signal, statuses, timeout,
 };
 use super::route_options::RouteKeys;
 use super::rule_options::RuleOptions;
 use super::stop_times::with_drain_help;
-use balancer::{AccessLogFormat, Algorithm, HashPair, Lifecycle, LogField, Matcher, Route, Sample};
+use balancer::{
+    AccessLogFormat, Algorithm, ClientIpFrom, HashPair, Lifecycle, LogField, Matcher, Route, Sample,
+};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use cli::network::ports::MainPort;
 use cli::options::sections::Place;
@@ -152,6 +154,11 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_TRUSTED_PROXY", value_name = "CIDR", value_delimiter = ',',
           value_parser = network)]
     pub(super) trusted_proxy: Vec<Network>,
+    /// Where a trusted proxy reports the visitor's address: in a header, such as X-Real-IP, CF-Connecting-IP or Forwarded, or with
+    /// proxy-protocol (the PROXY protocol, version 1 or 2). No other header then decides the address
+    #[arg(long, env = "RINGWISE_CLIENT_IP_FROM", default_value = "X-Forwarded-For", value_name = "HEADER|proxy-protocol",
+          value_parser = client_ip_from)]
+    pub(super) client_ip_from: ClientIpFrom,
     /// Whether /rep, /add and /rm are served on the traffic port as well as on the admin port
     #[arg(long, env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", default_value = "on",
           action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]

@@ -9,6 +9,7 @@ use super::applications::require_one_usable;
 use super::commands::publish_admin_url;
 use super::inspection;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
+use super::proxy_protocol::{self, ProxyProtocol};
 use super::state::State;
 use balancer::{Config, Driver};
 use cli::options;
@@ -31,6 +32,7 @@ pub(super) struct Reloader {
     /// The pages in the current configuration. If one of them has disappeared, other applications can still be deployed.
     pages: BTreeSet<String>,
     certificates: Arc<CertificateManager>,
+    proxy_protocol: Option<Arc<ProxyProtocol>>,
     traffic: SocketAddr,
     admin: SocketAddr,
     cores: usize,
@@ -53,6 +55,7 @@ impl Reloader {
             driver: config.replicas.driver.clone(),
             pages: BTreeSet::new(),
             certificates,
+            proxy_protocol: None,
             traffic,
             admin,
             cores,
@@ -61,6 +64,10 @@ impl Reloader {
 
     pub(super) fn with_pages(self, pages: BTreeSet<String>) -> Self {
         Self { pages, ..self }
+    }
+
+    pub(super) fn with_proxy_protocol(self, proxy_protocol: Option<Arc<ProxyProtocol>>) -> Self {
+        Self { proxy_protocol, ..self }
     }
 
     /// Reads the configuration and returns the settings that can take effect.
@@ -112,6 +119,7 @@ impl Reloader {
                 .push("the changed replica-protocol takes effect only after a restart or SIGUSR2".into());
         }
         args.check_tls_is_kept(&first)?;
+        proxy_protocol::check_is_kept(&args, &first)?;
         let mut config = args.all_config(
             (self.traffic, self.admin),
             self.cores,
@@ -144,6 +152,7 @@ impl Reloader {
         plan.create_store()?;
         self.certificates.replace_files(tls_config)?;
         config.https = self.certificates.apply(plan);
+        self.proxy_protocol.iter().for_each(|protocol| protocol.reload(&args));
         if self.running.is_none() && args.sections.is_some() {
             publish_admin_url(&args, self.admin, &self.state);
             self.state.follow_containers(&args.replica.engine.docker_network);

@@ -13,8 +13,10 @@ pub struct TrafficConfig {
     pub accepts_http2: bool,
     /// Limits of request heads and bodies. Server-wide.
     pub limits: http::Limits,
-    /// Proxies whose forwarding headers (client address, protocol and host) are trusted.
+    /// The proxies that may report a visitor's address, protocol and host.
     pub trusted_proxies: Vec<Network>,
+    /// Where those proxies report the address.
+    pub client_ip_from: ClientIpFrom,
     /// The forwarding headers that the balancer adds.
     pub forwarded_headers: ForwardedHeaders,
     /// Whether plain requests are redirected to HTTPS.
@@ -24,16 +26,46 @@ pub struct TrafficConfig {
 }
 
 impl TrafficConfig {
-    pub(super) fn new(address: Address) -> Self {
+    pub(crate) fn new(address: Address) -> Self {
         Self {
             address,
             accepts_http2: true,
             limits: http::Limits::default(),
             trusted_proxies: Vec::new(),
+            client_ip_from: ClientIpFrom::XForwardedFor,
             forwarded_headers: ForwardedHeaders { x_forwarded: true, forwarded: false, via: true },
             redirects_to_https: false,
             allows_plain_hosts: false,
         }
+    }
+}
+
+/// The only source of a visitor's address behind a trusted proxy. A proxy passes on the other headers as the visitor has written them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientIpFrom {
+    /// `X-Forwarded-For`.
+    XForwardedFor,
+    /// `Forwarded` (RFC 7239).
+    Forwarded,
+    /// Another header, such as `X-Real-IP` or `CF-Connecting-IP`.
+    Header(Box<str>),
+    /// The PROXY protocol. The runtime then reports the visitor as the connection's peer, and no header is trusted.
+    ProxyProtocol,
+}
+
+impl ClientIpFrom {
+    /// Returns the name of the header, unless the source is the PROXY protocol.
+    pub(crate) fn header(&self) -> Option<&str> {
+        match self {
+            Self::XForwardedFor => Some("x-forwarded-for"),
+            Self::Forwarded => Some("forwarded"),
+            Self::Header(_) | Self::ProxyProtocol => self.other_header(),
+        }
+    }
+
+    /// Returns the name of a header that the balancer does not write itself.
+    pub(crate) fn other_header(&self) -> Option<&str> {
+        if let Self::Header(name) = self { Some(name) } else { None }
     }
 }
 

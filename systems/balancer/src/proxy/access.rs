@@ -4,7 +4,8 @@
 
 use super::caller::{Caller, Operator};
 use super::client::{Client, ClientPort};
-use crate::config::Config;
+use super::visitor::Visitor;
+use crate::config::{ClientIpFrom, Config};
 use crate::message::Context;
 use machine::{ConnId, Metrics, User};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -54,7 +55,7 @@ impl AdminAccess {
             return Ok(Caller::Viewer);
         }
         let (port, peer) = (client.port, client.address.ip);
-        let from = client.address.origin_ip(&head.fields, &config.traffic.trusted_proxies);
+        let from = Visitor::of(&client.address, &head.fields, &config.traffic).nearest_ip;
         let authorization = head.fields.get("authorization");
         let login = self.logins.lock().unwrap_or_else(PoisonError::into_inner).check(
             tokens,
@@ -66,7 +67,8 @@ impl AdminAccess {
             let name = token_name(&config.admin.operator_tokens, authorization).map(Into::into);
             return Ok(Caller::Operator(Operator::Token { name, from }));
         }
-        let is_local_request = is_local(peer, &head.fields, &config.traffic.trusted_proxies);
+        let is_local_request = !may_be_relayed(port, head, &config.traffic.client_ip_from)
+            && is_local(peer, &head.fields, &config.traffic.trusted_proxies);
         if is_local_request && !has_readers {
             // The connection of a forwarded request belongs to the proxy, so its user does not identify the sender.
             // The lookup needs several system calls, so its result is kept for the connection.
@@ -88,6 +90,15 @@ impl AdminAccess {
             return Err((status, if is_local_request { OTHER_USER } else { NOT_LOCAL }));
         }
         login.refusal_with_advice(tokens, !is_change).map_or(Ok(Caller::Viewer), Err)
+    }
+}
+
+/// Whether a proxy may have relayed the request in a way that [`is_local`] does not recognize.
+fn may_be_relayed(port: ClientPort, head: &RequestHead<'_>, source: &ClientIpFrom) -> bool {
+    match source {
+        ClientIpFrom::XForwardedFor | ClientIpFrom::Forwarded => false,
+        ClientIpFrom::Header(name) => head.fields.get(name).is_some(),
+        ClientIpFrom::ProxyProtocol => port == ClientPort::Traffic,
     }
 }
 

@@ -8,6 +8,7 @@ use super::forwarded::ClientAddress;
 use super::plan::Plan;
 use crate::access_log::Entry;
 use crate::balancing::Key;
+use crate::config::ClientIpFrom;
 use crate::http2::{is_grpc, is_stream};
 use crate::message::{Context, ControlAction};
 use crate::replica_id::{PoolId, ReplicaIndex};
@@ -233,10 +234,11 @@ impl Client {
 
     /// Records for which visitor a trusted proxy has sent a new request.
     #[inline]
-    pub(super) fn record_forwarded_for(&mut self, head: &RequestHead<'_>) {
+    pub(super) fn record_forwarded_for(&mut self, head: &RequestHead<'_>, source: &ClientIpFrom) {
         self.forwarded_for.clear();
         if self.address.is_trusted {
-            for value in head.fields.all("x-forwarded-for").chain(head.fields.all("forwarded")) {
+            let names = ["x-forwarded-for", "forwarded"].into_iter().chain(source.other_header());
+            for value in names.flat_map(|name| head.fields.all(name)) {
                 self.forwarded_for.extend_from_slice(value);
                 self.forwarded_for.push(b',');
             }

@@ -6,12 +6,14 @@
 use super::client::Client;
 use super::error_responses::OwnResponse;
 use super::forwarded::{ClientAddress, host_port};
+use super::lookalikes::is_lookalike;
 use super::plan::RequestKey;
 use super::private_upstreams::{has_connection_login, names_connection_login};
+use super::visitor::Visitor;
+use crate::config::TrafficConfig;
 use crate::routes::ForwardAuth;
 use crate::rules::{HeadEditor, is_same_name};
 use std::sync::Arc;
-use web::Network;
 use web::client::{ClientConfig, ClientRequest, ClientResponse, HttpClient};
 use wire::http::RequestHead;
 use wire::http::path::encode;
@@ -43,12 +45,12 @@ pub(super) fn request(
     head: &RequestHead<'_>,
     path: &[u8],
     client: &ClientAddress,
-    trusted: &[Network],
+    traffic: &TrafficConfig,
 ) -> ClientRequest {
     let mut target = String::new();
     encode(path, &mut target);
     target.extend(head.query().into_iter().flat_map(|query| ["?", query]));
-    let origin = client.origin(&head.fields, trusted);
+    let origin = Visitor::of(client, &head.fields, traffic).for_service();
     let is_https = client.is_https(&head.fields);
     let scheme = if is_https { "https" } else { "http" };
     let host = head.host.unwrap_or_default();
@@ -70,8 +72,13 @@ pub(super) fn request(
         .iter()
         .map(|(name, _)| *name)
         .chain(OWN_HEADERS)
+        .chain(traffic.client_ip_from.other_header().filter(|_| !client.is_trusted))
         .chain(service.headers.iter().map(|name| &**name).filter(is_identity));
-    let is_passed = |name: &[u8]| !is_of_proxy(name) && !names.clone().any(|own| is_same_name(name, own));
+    let is_passed = |name: &[u8]| {
+        !is_of_proxy(name)
+            && !is_lookalike(name, &head.fields, traffic)
+            && !names.clone().any(|own| is_same_name(name, own))
+    };
     // This header is meant for the proxy, for which the service decides. Authelia reads it.
     let for_proxy = head.fields.iter().filter(|field| field.is("proxy-authorization"));
     let passed = head.fields.end_to_end().filter(|field| is_passed(field.name())).chain(for_proxy);

@@ -5,7 +5,7 @@
 //! public host name from them. A TLS-terminating proxy knows the scheme and the host name, but the balancer behind that
 //! proxy does not.
 
-use crate::config::ForwardedHeaders;
+use crate::config::{ClientIpFrom, TrafficConfig};
 use crate::routing::host_name;
 use machine::Address;
 use std::net::{IpAddr, SocketAddr};
@@ -25,7 +25,7 @@ pub(super) struct ClientAddress {
     /// `None` for a unix socket of this machine.
     pub(super) ip: Option<IpAddr>,
     pub(super) port: Option<u16>,
-    /// Whether the client is a trusted proxy.
+    /// Whether the client is a proxy whose headers are trusted.
     pub(super) is_trusted: bool,
     pub(super) is_tls: bool,
     pub(super) is_http2: bool,
@@ -34,7 +34,7 @@ pub(super) struct ClientAddress {
 }
 
 impl ClientAddress {
-    pub(super) fn new(from: &Address, trusted: &[Network]) -> Self {
+    pub(super) fn new(from: &Address, traffic: &TrafficConfig) -> Self {
         let (ip, port) = match from {
             Address::Ip(address) => (Some(address.ip().to_canonical()), Some(address.port())),
             Address::Unix(_) | Address::Name(..) => (None, None),
@@ -42,26 +42,13 @@ impl ClientAddress {
         let text = ip.map_or_else(|| "unknown".into(), |ip| ip.to_string().into());
         let mut address =
             Self { text, ip, port, is_trusted: false, is_tls: false, is_http2: false, session: None };
-        address.set_trust(trusted);
+        address.set_trust(traffic);
         address
     }
 
-    pub(super) fn set_trust(&mut self, trusted: &[Network]) {
-        self.is_trusted = self.ip.is_some_and(|ip| is_one_of(trusted, ip));
-    }
-
-    /// Returns the address of the original client as reported by trusted proxies. If they report none, returns the peer's address.
-    pub(super) fn origin<'a>(&'a self, fields: &Fields<'a>, trusted: &[Network]) -> &'a str {
-        let address = if self.is_trusted { Origin::find(fields, trusted).address } else { None };
-        address.unwrap_or(&self.text)
-    }
-
-    /// Returns [`Self::origin`] as an IP address.
-    pub(super) fn origin_ip(&self, fields: &Fields<'_>, trusted: &[Network]) -> Option<IpAddr> {
-        if !self.is_trusted {
-            return self.ip;
-        }
-        self.origin(fields, trusted).parse().ok().map(|ip: IpAddr| ip.to_canonical())
+    pub(super) fn set_trust(&mut self, traffic: &TrafficConfig) {
+        self.is_trusted = self.ip.is_some_and(|ip| is_one_of(&traffic.trusted_proxies, ip))
+            && traffic.client_ip_from != ClientIpFrom::ProxyProtocol;
     }
 
     /// Whether the original client uses HTTPS.
@@ -73,29 +60,20 @@ impl ClientAddress {
 
 /// Where a request came from before it reached the first trusted proxy.
 #[derive(Debug, Default)]
-struct Origin<'a> {
-    address: Option<&'a str>,
-    /// The header entry that describes the original client: an address in `X-Forwarded-For`, or an element of `Forwarded`.
+pub(super) struct Origin<'a> {
+    pub(super) address: Option<(&'a str, IpAddr)>,
+    /// The header entry that describes the original client: an address, or an element of `Forwarded`.
     entry: &'a [u8],
 }
 
 impl<'a> Origin<'a> {
-    /// Finds the original client in the list of forwarded addresses. This is the last entry that is not a trusted proxy. If
-    /// all entries are trusted proxies, it is the first entry.
-    ///
-    /// If an entry has no valid address, all entries before it are ignored. `Forwarded` is ignored if `X-Forwarded-For`
-    /// is present, because a proxy that writes only `X-Forwarded-For` may pass a client's forged `Forwarded` through
-    /// unchecked.
-    fn find(fields: &Fields<'a>, trusted: &[Network]) -> Self {
-        let has_for = fields.all("x-forwarded-for").any(|value| !value.is_empty());
-        let header = if has_for { "x-forwarded-for" } else { "forwarded" };
+    /// Finds the original client in `header`, which lists the forwarded addresses. This is the last entry that is not a trusted proxy. If
+    /// all entries are trusted proxies, it is the first entry. That entry may have no valid address.
+    pub(super) fn find(fields: &Fields<'a>, header: &str, trusted: &[Network]) -> Self {
         let mut origin = Self::default();
         for entry in fields.all(header).flat_map(tokens) {
-            let found = address_in(entry);
-            let address = found.map(|(text, _)| text);
-            if !origin.entry.is_empty() && found.is_some_and(|(_, ip)| is_one_of(trusted, ip)) {
-                origin.address = origin.address.or(address);
-            } else {
+            let address = address_in(entry);
+            if origin.entry.is_empty() || !address.is_some_and(|(_, ip)| is_one_of(trusted, ip)) {
                 origin = Self { address, entry };
             }
         }
@@ -161,7 +139,8 @@ fn address_in(entry: &[u8]) -> Option<(&str, IpAddr)> {
         None if entry.parse::<SocketAddr>().is_ok() => entry.split(':').next()?,
         None => entry,
     };
-    Some((text, text.parse().ok()?))
+    let ip = text.parse::<IpAddr>().ok()?.to_canonical();
+    (!ip.is_unspecified()).then_some((text, ip))
 }
 
 /// A forwarding header.
@@ -188,6 +167,16 @@ impl ProxyHeader {
             _ => return None,
         };
         field.is(header.name()).then_some(header)
+    }
+
+    /// Whether a trusted proxy's value of this header is kept. A list of addresses that is not the chosen source may be the visitor's own.
+    /// By default, `Forwarded` is kept too, because it may be the only report of the scheme.
+    pub(super) fn is_kept_with(self, source: &ClientIpFrom) -> bool {
+        match self {
+            Self::For => *source == ClientIpFrom::XForwardedFor,
+            Self::Forwarded => source.other_header().is_none(),
+            Self::Via | Self::Host | Self::Proto => true,
+        }
     }
 
     fn name(self) -> &'static str {
@@ -221,14 +210,20 @@ pub(super) fn write(
     writer: &mut HeadWriter<'_>,
     head: &RequestHead<'_>,
     client: &ClientAddress,
-    trusted: &[Network],
-    added: ForwardedHeaders,
+    traffic: &TrafficConfig,
     received: &Received,
 ) -> Result<(), Unsayable> {
     let (has_for, has_forwarded) = (received.has(ProxyHeader::For), received.has(ProxyHeader::Forwarded));
-    // If the proxy sent only `X-Forwarded-For` or only `Forwarded`, derive the missing header from the one that it sent.
-    let is_one_missing = if has_for { added.forwarded && !has_forwarded } else { has_forwarded };
-    let origin = if is_one_missing { Origin::find(&head.fields, trusted) } else { Origin::default() };
+    let added = traffic.forwarded_headers;
+    // The lists of addresses that the proxy has not sent are derived from the header that it has sent.
+    let source = match (has_for, has_forwarded) {
+        (true, _) => (added.forwarded && !has_forwarded).then_some("x-forwarded-for"),
+        (false, true) => Some("forwarded"),
+        (false, false) => traffic.client_ip_from.other_header().filter(|_| client.is_trusted),
+    };
+    let origin =
+        source.map(|name| Origin::find(&head.fields, name, &traffic.trusted_proxies)).unwrap_or_default();
+    let address = origin.address.map(|(text, _)| text);
     let value =
         |header: ProxyHeader| if received.has(header) { head.fields.get(header.name()) } else { None };
     let (proto_before, host_before) = (value(ProxyHeader::Proto), value(ProxyHeader::Host));
@@ -236,7 +231,7 @@ pub(super) fn write(
         origin.value_of(proto_before, "proto").unwrap_or(if client.is_tls { "https" } else { "http" });
     let host = origin.value_of(host_before, "host").unwrap_or(head.host.unwrap_or_default());
     let chain: String;
-    let addresses = match origin.address {
+    let addresses = match address {
         Some(address) if !has_for => {
             chain = format!("{address}, {}", client.text);
             chain.as_str()
@@ -244,7 +239,7 @@ pub(super) fn write(
         Some(_) | None => &*client.text,
     };
     let element = |address: &str| format!("for={};host=\"{host}\";proto={proto}", node(address));
-    let elements = match origin.address {
+    let elements = match address {
         _ if !added.forwarded => String::new(),
         Some(address) if !has_forwarded => format!("{}, {}", element(address), element(&client.text)),
         Some(_) | None => element(&client.text),

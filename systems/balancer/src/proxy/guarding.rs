@@ -2,8 +2,9 @@
 
 use super::applications::{App, BAD_PATH};
 use super::forward_auth;
-use super::forwarded::{ClientAddress, is_one_of};
+use super::forwarded::ClientAddress;
 use super::plan::{FileRequest, Login, Plan};
+use super::visitor::Visitor;
 use crate::config::response_limits;
 use crate::routes::passwords::Credentials;
 use crate::routes::{Guard, is_script, split_script};
@@ -13,8 +14,11 @@ use web::files::OpenFile;
 use wire::Outcome;
 use wire::http::{HEAD_CEILING, Limits, RequestHead, RequestReader};
 
+const UNKNOWN_VISITOR: &str =
+    "Access is denied, because the proxy has not reported the visitor's address; see client-ip-from";
+
 impl Plan {
-    /// Adds guards to the request. Returns the status and the message if one refuses it at once. A client whose address is unknown passes no list.
+    /// Adds guards to the request. Returns the status and the message if one refuses it at once.
     pub(super) fn require(
         &mut self,
         guards: Vec<Guard>,
@@ -22,8 +26,8 @@ impl Plan {
         client: &ClientAddress,
         app: &App,
     ) -> Result<(), (u16, &'static str)> {
-        let trusted = &app.config.traffic.trusted_proxies;
-        let ip = || client.origin_ip(&head.fields, trusted);
+        let traffic = &app.config.traffic;
+        let visitor = || Visitor::of(client, &head.fields, traffic);
         let mut is_admitted = true;
         // After an internal redirect, only a replica needs the identity from a second check.
         let passed = self.redirect.as_ref().map_or(&[][..], |redirect| &redirect.passed);
@@ -33,14 +37,14 @@ impl Plan {
             match guard {
                 Guard::Internal if self.redirect.is_none() => return Err((404, "Not found")),
                 Guard::Internal => {}
-                Guard::Allow(list) => is_admitted &= ip().is_some_and(|ip| is_one_of(list, ip)),
-                Guard::Deny(list) => is_admitted &= ip().is_some_and(|ip| !is_one_of(list, ip)),
+                Guard::Allow(list) => is_admitted &= visitor().is_in(list),
+                Guard::Deny(list) => is_admitted &= visitor().is_outside(list),
                 Guard::Passwords(file) => {
                     let credentials = head.fields.get("authorization").and_then(Credentials::parse);
                     self.logins.push(Login { file: file.clone(), credentials });
                 }
                 Guard::Service(service) => {
-                    let request = forward_auth::request(service, head, &self.selection.path, client, trusted);
+                    let request = forward_auth::request(service, head, &self.selection.path, client, traffic);
                     self.approvals.push((service.clone(), request));
                 }
                 Guard::RateLimit(route) => {
@@ -52,8 +56,9 @@ impl Plan {
                         .as_ref()
                         .map_or(&self.config.handling.rate_limit_scope, |redirect| &redirect.first_scope);
                     if scope != counted
-                        && let Some((limit, ip)) = config.rules.rate_limit.zip(ip())
-                        && !is_one_of(&config.rules.rate_limit_exempt, ip)
+                        && let visitor = visitor()
+                        && let Some((limit, ip)) = config.rules.rate_limit.zip(visitor.nearest_ip)
+                        && !visitor.is_in(&config.rules.rate_limit_exempt)
                     {
                         self.buckets.push(limit.bucket(scope.as_ref().unwrap_or(&app.name), ip));
                     }
@@ -61,7 +66,11 @@ impl Plan {
             }
         }
         self.selection.guards.extend(guards);
-        if is_admitted { Ok(()) } else { Err((403, "Access is denied")) }
+        if is_admitted {
+            Ok(())
+        } else {
+            Err((403, if visitor().is_known() { "Access is denied" } else { UNKNOWN_VISITOR }))
+        }
     }
 }
 

@@ -6,8 +6,8 @@
 
 use super::forwarded::{self, ClientAddress, ProxyHeader, Received};
 use super::private_upstreams::names_connection_login;
-use crate::config::ForwardedHeaders;
-use web::Network;
+use crate::config::{ClientIpFrom, TrafficConfig};
+use crate::rules::HeadEditor;
 use wire::http::trailers::is_of_proxy;
 use wire::http::{
     Framing, HeadWriter, Method, RequestHead, ResponseHead, Target, Unsayable, Version, has_token,
@@ -52,8 +52,7 @@ pub(super) fn write_request(
     head: &RequestHead<'_>,
     target: ForwardedTarget<'_>,
     client: &ClientAddress,
-    trusted: &[Network],
-    added: ForwardedHeaders,
+    traffic: &TrafficConfig,
 ) -> Result<bool, Unsayable> {
     let mut writer = HeadWriter::request(into, head.method, target.text)?;
     // HTTP/1.0 requests may omit `Host`, but nginx and others reject HTTP/1.1 requests whose `Host` is empty.
@@ -62,10 +61,13 @@ pub(super) fn write_request(
     // that the balancer removes is then appended to that value.
     let mut outer_prefix = None;
     let mut received = Received::default();
+    let source = &traffic.client_ip_from;
     let mut is_connection_login = false;
     for field in head.fields.end_to_end() {
         match ProxyHeader::of(&field) {
-            Some(header) if client.is_trusted && !field.value().is_empty() => received.note(header),
+            Some(header) if client.is_trusted && !field.value().is_empty() && header.is_kept_with(source) => {
+                received.note(header)
+            }
             Some(_) => {}
             None if field.name().len() == 4 && field.is("host") => {}
             // A forwarding header whose name is spelled with `_` instead of `-` is dropped even if a trusted proxy sent
@@ -88,7 +90,7 @@ pub(super) fn write_request(
         None if target.prefix.is_empty() => {}
         None => writer.field("X-Forwarded-Prefix", target.prefix)?,
     }
-    forwarded::write(&mut writer, head, client, trusted, added, &received)?;
+    forwarded::write(&mut writer, head, client, traffic, &received)?;
     if let Some(upgrade) = head.upgrade {
         writer.field("Connection", "upgrade")?;
         writer.field("Upgrade", upgrade)?;
@@ -101,7 +103,22 @@ pub(super) fn write_request(
         framing => writer.framing(framing),
     }
     writer.end();
+    if !matches!(source, ClientIpFrom::XForwardedFor) {
+        remove_forged_addresses(&mut HeadEditor::new(into), source, client.is_trusted);
+    }
     Ok(is_connection_login)
+}
+
+/// Removes the headers with an address that the visitor may have written: the chosen header unless a trusted proxy has sent it, and
+/// `X-Real-IP` if another one was chosen.
+fn remove_forged_addresses(head: &mut HeadEditor<'_>, source: &ClientIpFrom, is_trusted: bool) {
+    let chosen = source.other_header();
+    if let Some(name) = chosen.filter(|_| !is_trusted) {
+        head.remove(name);
+    }
+    if is_trusted && !chosen.is_some_and(|name| name.eq_ignore_ascii_case("x-real-ip")) {
+        head.remove("x-real-ip");
+    }
 }
 
 /// Whether the client accepts trailers. `TE` is hop-by-hop, so `Connection` must list it (RFC 9110 section 10.1.4).
@@ -170,8 +187,11 @@ pub(super) fn write_response(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::ForwardedHeaders;
+    use crate::proxy::visitor::Visitor;
     use machine::Address;
     use std::net::SocketAddr;
+    use web::Network;
     use wire::Outcome;
     use wire::http::{Limits, RequestReader};
 
@@ -179,8 +199,9 @@ mod tests {
     const ALL: ForwardedHeaders = ForwardedHeaders { x_forwarded: true, forwarded: true, via: true };
     const NONE: ForwardedHeaders = ForwardedHeaders { x_forwarded: false, forwarded: false, via: false };
 
-    fn trusted() -> [Network; 1] {
-        [Network::new([10, 0, 0, 0].into(), 8).expect("invalid IPv4 prefix")]
+    fn traffic(forwarded_headers: ForwardedHeaders) -> TrafficConfig {
+        let trusted_proxies = Network::new([10, 0, 0, 0].into(), 8).into_iter().collect();
+        TrafficConfig { trusted_proxies, forwarded_headers, ..TrafficConfig::new(Address::Unix("".into())) }
     }
 
     /// Parses a request with these fields from the address `from`, and passes it to `look`.
@@ -191,7 +212,7 @@ mod tests {
             panic!("{text}")
         };
         let from = Address::Ip(SocketAddr::new(from.parse().expect("invalid address"), 80));
-        look(&head, &ClientAddress::new(&from, &trusted()))
+        look(&head, &ClientAddress::new(&from, &traffic(ALL)))
     }
 
     /// Checks the headers that a replica receives for a request with these fields.
@@ -199,7 +220,7 @@ mod tests {
     fn check_request(from: &str, fields: &str, added: ForwardedHeaders, expected: &str) {
         let mut out = Vec::new();
         with_head(from, fields, |head, client| {
-            write_request(&mut out, head, ROOT, client, &trusted(), added)
+            write_request(&mut out, head, ROOT, client, &traffic(added))
                 .expect("a parsed head can be written");
         });
         let expected = format!("GET / HTTP/1.1\r\nHost: inner\r\n{expected}\r\n");
@@ -281,11 +302,11 @@ mod tests {
         ] {
             with_head("10.0.0.1", spoofed, |head, client| {
                 let mut out = Vec::new();
-                write_request(&mut out, head, ROOT, client, &trusted(), ALL)
+                write_request(&mut out, head, ROOT, client, &traffic(ALL))
                     .expect("a parsed head can be written");
                 let text = String::from_utf8_lossy(&out);
                 assert!(text.contains("X-Forwarded-Proto: http\r\n"), "{text}");
-                assert_ne!(client.origin(&head.fields, &trusted()), "2.2.2.2");
+                assert_ne!(Visitor::of(client, &head.fields, &traffic(ALL)).nearest, "2.2.2.2");
             });
         }
     }
@@ -296,7 +317,7 @@ mod tests {
         fn check(from: &str, lines: &[&str], expected: &str) {
             let fields: String = lines.iter().map(|line| format!("X-Forwarded-For: {line}\r\n")).collect();
             with_head(from, &fields, |head, client| {
-                assert_eq!(client.origin(&head.fields, &trusted()), expected);
+                assert_eq!(Visitor::of(client, &head.fields, &traffic(ALL)).for_replica(), expected);
             });
         }
         check("9.9.9.9", &["1.1.1.1"], "9.9.9.9");
@@ -307,11 +328,13 @@ mod tests {
         check("10.0.0.1", &["1.1.1.1:1234"], "1.1.1.1");
         check("10.0.0.1", &["[2001:db8::1]:80"], "2001:db8::1");
         check("10.0.0.1", &["2001:db8::1"], "2001:db8::1");
-        check("10.0.0.1", &["1.1.1.1, unknown"], "10.0.0.1");
-        check("10.0.0.1", &["1.1.1.1, unknown, 10.0.0.2"], "10.0.0.2");
+        check("10.0.0.1", &["1.1.1.1, unknown"], "0.0.0.0");
+        check("10.0.0.1", &["1.1.1.1, unknown, 10.0.0.2"], "0.0.0.0");
         let forwarded = "Forwarded: for=1.1.1.1, For=\"[2001:db8::1]:80\";proto=http, for=10.0.0.2\r\n";
         with_head("10.0.0.1", forwarded, |head, client| {
-            assert_eq!(client.origin(&head.fields, &trusted()), "2001:db8::1");
+            let chosen = TrafficConfig { client_ip_from: ClientIpFrom::Forwarded, ..traffic(ALL) };
+            assert_eq!(Visitor::of(client, &head.fields, &chosen).for_replica(), "2001:db8::1");
+            assert!(!Visitor::of(client, &head.fields, &traffic(ALL)).is_known());
         });
     }
 }

@@ -5,6 +5,7 @@
 //! entry is written then and is marked as `cut`, which means incomplete.
 
 use super::client::{Client, ClientPort, Phase};
+use super::visitor::Visitor;
 use crate::access_log::AccessLog;
 use crate::config::Config;
 use machine::{Instant, Now};
@@ -13,7 +14,7 @@ use wire::http::RequestHead;
 impl Client {
     pub(super) fn begin_entry(&mut self, head: &RequestHead<'_>, config: &Config, log: &mut AccessLog) {
         if self.port == ClientPort::Traffic {
-            let origin = self.address.origin(&head.fields, &config.traffic.trusted_proxies);
+            let origin = Visitor::of(&self.address, &head.fields, &config.traffic).nearest;
             self.log = log.begin(head, origin, self.received_at);
             if let Some(entry) = &mut self.log
                 && self.address.is_http2

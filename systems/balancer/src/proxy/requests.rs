@@ -8,8 +8,9 @@ use super::private_upstreams::Owner;
 use super::site_rules::Ruling;
 use super::timeouts::TUNNEL_IDLE;
 use super::upstream::Upstream;
+use super::visitor::Visitor;
 use super::{AppIndex, LINGER, Proxy};
-use super::{headers, https};
+use super::{headers, https, lookalikes};
 use crate::balancing::Key;
 use crate::config::KeyFrom;
 use crate::http2;
@@ -28,7 +29,7 @@ impl Proxy {
         from: &Address,
         cx: &mut impl Context,
     ) {
-        let mut address = ClientAddress::new(from, &self.config.traffic.trusted_proxies);
+        let mut address = ClientAddress::new(from, &self.config.traffic);
         address.is_tls = cx.is_tls(conn);
         address.is_http2 = http2::is_stream(conn);
         if let (true, Address::Ip(peer)) = (address.is_http2, from) {
@@ -141,7 +142,7 @@ impl Proxy {
     fn begin_request(&mut self, conn: ConnId, head: &RequestHead<'_>, text: &[u8], cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.begin_message(head, self.config.traffic.limits);
-        client.record_forwarded_for(head);
+        client.record_forwarded_for(head, &self.config.traffic.client_ip_from);
         client.version = head.version;
         client.keep_alive = head.persistent && self.shutdown.is_none();
         let is_control = self.config.admin.control_on_traffic_port
@@ -179,14 +180,16 @@ impl Proxy {
     pub(super) fn prepare_forwarding(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
-        let (trusted, added) = (&self.config.traffic.trusted_proxies, app.config.traffic.forwarded_headers);
         let target = match client.plan.as_ref().and_then(|plan| plan.selection.rewritten.as_ref()) {
             Some((target, prefix)) => headers::ForwardedTarget::rewritten(target, prefix),
             None => headers::ForwardedTarget::new(head, &app.stripped, &mut self.stripped_target),
         };
-        match headers::write_request(&mut client.buffer, head, target, &client.address, trusted, added) {
+        match headers::write_request(&mut client.buffer, head, target, &client.address, &app.config.traffic) {
             Ok(is_login) => client.is_connection_login = is_login,
             Err(_) => return self.reject(conn, 400, "the request cannot be forwarded", cx),
+        }
+        if memchr::memchr(b'_', &client.buffer).is_some() {
+            lookalikes::remove(&mut client.buffer, &head.fields, app.config_for(client.plan.as_deref()));
         }
         if let Some(plan) = &client.plan {
             plan.edit_request(&mut client.buffer, &head.fields);
@@ -206,11 +209,11 @@ impl Proxy {
                 None => Key::random(&mut self.rng),
             },
             (None, KeyFrom::ClientIp) => {
-                let origin = client.address.origin(&head.fields, &self.config.traffic.trusted_proxies);
-                Key::of_text(origin.as_bytes())
+                let visitor = Visitor::of(&client.address, &head.fields, &self.config.traffic);
+                Key::of_text(visitor.nearest.as_bytes())
             }
         };
-        match Ruling::apply(client, head, app, trusted) {
+        match Ruling::apply(client, head, app) {
             Ruling::Redirect { status, location } => self.send_redirect(conn, status, &location, cx),
             Ruling::Maintenance { retry_after } => {
                 self.send_retry_later(conn, 503, "The site is down for maintenance", retry_after, cx)

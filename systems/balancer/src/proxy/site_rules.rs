@@ -4,15 +4,14 @@
 
 use super::applications::App;
 use super::client::Client;
-use super::forwarded::is_one_of;
 use super::private_upstreams::has_connection_login;
 use super::replica_redirects;
 use super::request_values::RequestValues;
+use super::visitor::Visitor;
 use crate::balancing::CoreView;
 use crate::replica_id::ReplicaIndex;
 use crate::rules::{Bucket, HeadEditor, HeaderRule, Rules};
 use std::time::Duration;
-use web::Network;
 use wire::http::RequestHead;
 
 /// The result of an application's rules for a request.
@@ -32,7 +31,7 @@ pub(super) enum Ruling {
 impl Ruling {
     /// Applies the rules to a request. The head for the replica must already be in the client's buffer.
     #[inline]
-    pub(super) fn apply(client: &mut Client, head: &RequestHead<'_>, app: &App, trusted: &[Network]) -> Self {
+    pub(super) fn apply(client: &mut Client, head: &RequestHead<'_>, app: &App) -> Self {
         let config = app.config_for(client.plan.as_deref());
         let rules: &Rules = &config.rules;
         if client.affinity.is_some() || !rules.all_redirects().is_empty() {
@@ -52,15 +51,16 @@ impl Ruling {
         {
             return Self::Redirect { status, location };
         }
-        let origin_ip = || client.address.origin_ip(&head.fields, trusted);
+        let traffic = &app.config.traffic;
+        let visitor = || Visitor::of(&client.address, &head.fields, traffic);
         if let Some(mode) = &rules.maintenance
-            && !origin_ip().is_some_and(|ip| is_one_of(&mode.allowed, ip))
+            && !visitor().is_in(&mode.allowed)
         {
             return Self::Maintenance { retry_after: mode.retry_after };
         }
         if !rules.all_request_headers().is_empty() {
             let identity_headers = client.plan.as_ref().map_or(&[][..], |plan| &plan.routes.identity_headers);
-            let values = RequestValues { head, client: &client.address, trusted, identity_headers };
+            let values = RequestValues { head, client: &client.address, traffic, identity_headers };
             HeadEditor::new(&mut client.buffer).apply(rules.all_request_headers().iter(), &values);
             if rules.all_request_headers().iter().any(HeaderRule::is_for_authorization) {
                 client.is_connection_login = has_connection_login(&client.buffer);
@@ -68,8 +68,9 @@ impl Ruling {
         }
         if let Some(limit) = rules.rate_limit
             && is_from_client()
-            && let Some(ip) = origin_ip()
-            && !is_one_of(&rules.rate_limit_exempt, ip)
+            && let visitor = visitor()
+            && let Some(ip) = visitor.nearest_ip
+            && !visitor.is_in(&rules.rate_limit_exempt)
         {
             let bucket = limit.bucket(config.handling.rate_limit_scope.as_ref().unwrap_or(&app.name), ip);
             return Self::Limited(bucket);

@@ -38,19 +38,19 @@ impl Plan {
     ) -> Self {
         let config = routes.config(selection.route);
         let handling = &config.handling;
-        let trusted = &app.config.traffic.trusted_proxies;
+        let traffic = &app.config.traffic;
         let prefix = selection.rewritten.as_ref().map_or(&*app.stripped, |(_, prefix)| prefix);
         let inner_path = routes.inner_path(&selection);
         let script = handling
             .fastcgi
             .as_ref()
-            .map(|fastcgi| Script::new(fastcgi, &inner_path, prefix, head, &client.address, trusted));
+            .map(|fastcgi| Script::new(fastcgi, &inner_path, prefix, head, &client.address, traffic));
         let held_tags = handling.compresses.then(|| head.fields.get("if-none-match")).flatten();
         let negotiates = handling.compresses || handling.files.is_some();
         let values = RequestValues {
             head,
             client: &client.address,
-            trusted,
+            traffic,
             identity_headers: &routes.identity_headers,
         };
         Self {

@@ -11,7 +11,7 @@ use wire::http::{Unsayable, check_field, is_host};
 
 /// Headers that frame a message or describe one connection. Rules may not change them, because they must match how the
 /// proxy actually sends the message and uses the connection.
-const RESERVED: [&str; 12] = [
+pub(crate) const RESERVED_HEADERS: [&str; 12] = [
     "connection",
     "content-length",
     "expect",
@@ -83,6 +83,10 @@ impl HeaderRule {
         }
     }
 
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
     pub(crate) fn variables(&self) -> impl Iterator<Item = &Variable> {
         self.value.variables.iter().map(|(_, variable)| variable)
     }
@@ -120,7 +124,7 @@ impl FromStr for HeaderRule {
             ),
         };
         let (name, value) = (name.trim(), value.trim());
-        if RESERVED.iter().any(|reserved| is_same_name(name.as_bytes(), reserved)) {
+        if RESERVED_HEADERS.iter().any(|reserved| is_same_name(name.as_bytes(), reserved)) {
             return Err(format!(
                 "{name} is a framing or hop-by-hop header, which rules cannot change; WebSockets and keep-alive need no rule"
             ));
@@ -146,9 +150,9 @@ impl FromStr for HeaderRule {
 
 /// Compares header names. It treats `_` as `-` like CGI and WSGI do, so that a client cannot evade a rule for `X-User` by
 /// sending `X_User`.
-pub(crate) fn is_same_name(found: &[u8], name: &str) -> bool {
+pub(crate) fn is_same_name(found: &[u8], name: impl AsRef<[u8]>) -> bool {
     let normal = |byte: u8| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
-    found.iter().copied().map(normal).eq(name.bytes().map(normal))
+    found.iter().copied().map(normal).eq(name.as_ref().iter().copied().map(normal))
 }
 
 fn lines(mut head: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -271,12 +275,16 @@ impl<'a> HeadEditor<'a> {
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
+        self.remove_lines(|line| value_of(line, name).is_some());
+    }
+
+    pub(crate) fn remove_lines(&mut self, is_removed: impl Fn(&[u8]) -> bool) {
         let mut start = 0;
         let mut kept = 0;
         while let Some(offset) = memchr(b'\n', &self.0[start..]) {
             let line = start..start + offset + 1;
             start = line.end;
-            if value_of(&self.0[line.clone()], name).is_none() {
+            if !is_removed(&self.0[line.clone()]) {
                 if kept < line.start {
                     self.0.copy_within(line.clone(), kept);
                 }

@@ -1,14 +1,14 @@
 //! The FastCGI parameters of a request.
 
-use crate::config::FastCgi;
+use crate::config::{FastCgi, TrafficConfig};
 use crate::proxy::forwarded::{ClientAddress, host_port};
+use crate::proxy::visitor::Visitor;
 use crate::routes::split_script;
 use crate::routing::host_name;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use web::Network;
 use wire::fastcgi;
 use wire::http::{Field, RequestHead};
 
@@ -32,7 +32,7 @@ impl Script {
         prefix: &str,
         head: &RequestHead<'_>,
         client: &ClientAddress,
-        trusted: &[Network],
+        traffic: &TrafficConfig,
     ) -> Self {
         let (name, path_info) =
             split_script(path).unwrap_or((config.front_controller.as_deref().unwrap_or_default(), b""));
@@ -47,7 +47,7 @@ impl Script {
         let is_https = client.is_https(&head.fields);
         let scheme = if is_https { "https" } else { "http" };
         let host = head.host.unwrap_or("localhost");
-        let origin = client.origin(&head.fields, trusted);
+        let origin = Visitor::of(client, &head.fields, traffic).for_replica();
         // The port of a proxy's client is unknown.
         let remote_port = client.port.filter(|_| *origin == *client.text).map(|port| port.to_string());
         let query = head.query().map_or_else(String::new, |query| format!("?{query}"));
