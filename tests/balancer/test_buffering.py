@@ -12,8 +12,8 @@ import pytest
 from support.waiting import until
 
 from balancer.other_proxies import nginx
-from balancer.routed import fetch, serving, text_of
-from balancer.server import watched
+from balancer.routed import fetch, origin, serving, text_of
+from balancer.server import Balancer, watched
 
 CONFIG = """
 [app.shop]
@@ -90,6 +90,17 @@ def test_a_body_without_a_length_is_refused_if_it_cannot_be_buffered(config):
             assert post(900_000) == 503
             assert site.replica.begun == []
         until(lambda: post(900_000) == 200, "the space to be free")
+
+
+@pytest.mark.root
+def test_by_default_an_upload_does_not_fill_a_small_disk(tmp_path):
+    under = ["unshare", "--mount", "sh", "-c", f'mount -t tmpfs -o size=8m none {tmp_path} && exec "$0" "$@"']
+    with (
+        origin() as replica,
+        Balancer("--replica-address", replica.address, "--state-directory", str(tmp_path), under=under) as balancer,
+    ):
+        post = lambda size: fetch(balancer.http, "/", method="POST", body=iter([bytes(size)])).status
+        assert (post(1_000_000), post(6_000_000)) == (200, 503)
 
 
 @pytest.mark.parametrize(
