@@ -36,6 +36,13 @@ def applications(_, numbers):
     return "", each(app("plain@", 'redirect = "other@.test"'), numbers) + each(app("other@"), numbers)
 
 
+def included_files(folder, numbers):
+    (folder / "included").mkdir()
+    for number in numbers:
+        (folder / f"included/{number}.toml").write_text(app(f"included{number}"))
+    return 'include = "included/*.toml"\n', ""
+
+
 def hosts_and_redirects(_, numbers):
     lists = key("host", "old@.test", numbers) + key("redirect", "old@.test new@.test", numbers)
     return "", f"[app.moved]\n{lists}"
@@ -95,7 +102,7 @@ def tokens(folder, numbers):
 
 def variables(_, numbers):
     """Needs `environment`. Each rule causes a warning, in which the values must be concealed."""
-    rules = key("request-header", "X-@: ${LARGE_@} ${UNSET_@}", numbers)
+    rules = key("request-header", "X-@: ${LARGE_@} ${unset_@}", numbers)
     long_rule = "".join(f"${{LARGE_{number}}}" for number in numbers)
     return "", app("variables", f'{rules}response-header = "~X-Long: {long_rule} -> b"')
 
@@ -134,7 +141,7 @@ def addresses(_, numbers):
 KINDS = [
     *(applications, hosts_and_redirects, hosts_and_routes, guarded_routes, patterns, paths_of_a_route),
     *(routes_to_applications, headers, inherited_rules, users, tokens, variables, env_lines, directories),
-    *(certificates, addresses),
+    *(certificates, addresses, included_files),
 ]
 
 

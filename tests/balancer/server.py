@@ -103,7 +103,7 @@ class Balancer:
         return status, json.loads(text)
 
     def names(self):
-        status, answer = self.json("GET", "/rep")
+        status, answer = self.json("GET", "/rep", port=self.admin)
         assert status == 200, answer
         assert answer["message"]["N"] == len(answer["message"]["replicas"])
         return answer["message"]["replicas"]

@@ -36,7 +36,7 @@ def logged_changes(balancer):
 
 
 def test_changes_are_logged_with_their_sender():
-    with with_tokens(TOKENS + demo_replicas()) as balancer:
+    with with_tokens(TOKENS) as balancer:
         assert ask(balancer, "POST /add", *selecting("web"), token="sesame", port="http")[0] == 200
         assert ask(balancer, "GET /rep", token="sesame")[0] == 200
         assert ask(balancer, "DELETE /rm", *selecting("web"), token="ann:sesame")[0] == 200
@@ -55,7 +55,7 @@ def test_changes_are_logged_with_their_sender():
 
 
 def test_a_local_proxy_does_not_pass_on_its_own_user():
-    for configuration, status in [(demo_replicas(), 200), (TOKENS + demo_replicas(), 401), (SHOP, 403)]:
+    for configuration, status in [(demo_replicas(), 403), (TOKENS + demo_replicas(), 401), (SHOP, 403)]:
         with with_tokens('trusted-proxy = "127.0.0.1"\n' + configuration) as balancer:
             assert ask(balancer, "POST /reload", *PROXIED)[0] == status, configuration
             assert ask(balancer, "POST /reload")[0] == 200
@@ -101,15 +101,14 @@ def test_other_local_users_need_a_token():
             assert logged_changes(balancer) == []
             assert ask(balancer, "GET /metrics", user=NOBODY)[0] == 200
             assert ask(balancer, "POST /reload")[0] == 200
-    with with_tokens(TOKENS + demo_replicas()) as balancer:
+    with with_tokens(TOKENS) as balancer:
         for version in ["--http1.1", "--http2-prior-knowledge"]:
             for request in CHANGES[:3]:
                 assert ask(balancer, request, version, user=NOBODY, port="http")[0] == 403, request
             assert ask(balancer, "POST /add", version, port="http")[0] == 400
         assert ask(balancer, "POST /reload", user=NOBODY, token="sesame")[0] == 200
-    with with_tokens(demo_replicas()) as balancer:
-        assert ask(balancer, "POST /add", *selecting("web"), user=NOBODY, port="http")[0] == 200
-        assert "by an unidentified local user" in logged_changes(balancer)[0]
-        with (balancer.folder / "balancer.toml").open("a") as file:
-            file.write("[app.shop]\n")
-        assert [ask(balancer, "POST /reload", user=NOBODY)[0] for _ in range(2)] == [200, 403]
+    for configuration in ["", demo_replicas()]:
+        with with_tokens(configuration) as balancer:
+            assert {ask(balancer, request, user=NOBODY)[0] for request in CHANGES} == {403}
+            assert ask(balancer, "GET /rep", user=NOBODY)[0] == 200
+            assert ask(balancer, "POST /add", *selecting("web"))[0] == 200

@@ -65,16 +65,16 @@ def test_what_is_wrong_is_refused_and_changes_nothing():
 
 def test_what_does_not_start_is_taken_back_with_its_reason():
     with Balancer("--replicas", "0", "--replica-command", "/no/such/program {port}") as balancer:
-        status, body = balancer.json("POST", "/add", {"n": 2, "hostnames": ["gone"]})
+        status, body = balancer.json("POST", "/add", {"n": 2, "hostnames": ["gone"]}, port=balancer.admin)
         assert status == 400 and "Server `gone` did not start: it could not be started" in body["message"], body
         assert balancer.names() == []
     with Balancer("--replicas", "0", "--replica-command", "sh -c 'exit 7'") as balancer:
-        status, body = balancer.json("POST", "/add", {"n": 1, "hostnames": ["quick"]})
+        status, body = balancer.json("POST", "/add", {"n": 1, "hostnames": ["quick"]}, port=balancer.admin)
         said = "<Error> Server `quick` did not start: it exited with status 7 before it answered"
         assert (status, body["message"]) == (400, said), body
         assert balancer.names() == []
     with Balancer("--replicas", "0", "--start-timeout", "500ms", "--replica-command", "sleep 1000") as balancer:
-        status, body = balancer.json("POST", "/add", {"n": 3, "hostnames": ["mute"]})
+        status, body = balancer.json("POST", "/add", {"n": 3, "hostnames": ["mute"]}, port=balancer.admin)
         assert status == 400 and "did not accept a connection" in body["message"], body
         assert balancer.names() == []
         assert balancer.replicas() == {}
@@ -122,7 +122,7 @@ def test_nothing_is_routed_to_what_did_not_start():
             processes = set(descendants(balancer.process.pid))
 
             def add(count=2):
-                status, body = balancer.json("POST", "/add", {"n": count, "hostnames": ["S5"]})
+                status, body = balancer.json("POST", "/add", {"n": count, "hostnames": ["S5"]}, port=balancer.admin)
                 assert status == 400 and body["status"] == "failure", body
                 assert "did not start: it " in body["message"], body
                 said.append(body["message"])
@@ -153,7 +153,7 @@ def test_nothing_is_routed_to_what_did_not_start():
             assert [each["hostname"] for each in told["replicas"]] == ["Server-1", "Server-2"], told
             # A name that was taken back is free again.
             become(f'exec {BALANCER} replica --port "$1" --id "$2"')
-            assert balancer.json("POST", "/add", {"n": 1, "hostnames": ["S5"]})[0] == 200
+            assert balancer.json("POST", "/add", {"n": 1, "hostnames": ["S5"]}, port=balancer.admin)[0] == 200
 
 
 def test_a_dead_replica_is_replaced_under_its_own_name():

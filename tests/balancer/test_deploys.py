@@ -190,7 +190,7 @@ def test_mistakes_in_the_file_lose_no_version():
         site.configure("")
         assert "no application" in site.run("deploy", "shop", status=2)
         assert site.get()["name"] == "three"
-        for text in ["", SHOP + 'redirect = "https://new.example"', SHOP + "maintenance = true"]:
+        for text in ["allow-no-sites = true", SHOP + 'redirect = "https://new.example"', SHOP + "maintenance = true"]:
             site.configure(text)
             assert site.run("reload") == "the configuration was reloaded\n"
         assert "maintenance mode is on" in site.run("status")

@@ -89,7 +89,7 @@ def test_what_does_not_start_is_taken_back_with_its_reason(engine):
         ("mute", 15, "did not accept a connection at"),
     ]:
         with beside(engine, "--replicas", "0", "--docker-image", image, wait=wait) as balancer:
-            status, body = balancer.json("POST", "/add", {"n": 2, "hostnames": ["S5"]})
+            status, body = balancer.json("POST", "/add", {"n": 2, "hostnames": ["S5"]}, port=balancer.admin)
             assert status == 400 and said in body["message"] and "did not start" in body["message"], body
             assert balancer.names() == []
             until(lambda: engine.names() == [], lambda: f"nothing is left: {engine.names()}")

@@ -3,6 +3,7 @@
 import pytest
 
 from balancer.routed import configured, origin, serving
+from balancer.server import FREE_PORTS
 
 AWKWARD = "a\"', $host {scheme} ${SITE_URL} \\n # b"
 
@@ -13,7 +14,7 @@ def test_variables_are_inserted_as_text(monkeypatch):
         [app.shop]
         host = "${SITE_HOSTS}"
         replica-address = "${SITE_URL}"
-        request-header = ["X-A: ${SITE_TEXT}", "X-B: ${SITE_EMPTY:-b}${SITE_EMPTY-c}", "X-C: ${SITE_V2} ${a:-b} p$${x9"]
+        request-header = ["X-A: ${SITE_TEXT}", "X-B: ${SITE_EMPTY:-b}${SITE_EMPTY-c}", "X-C: ${a:-b} p$${x9"]
         route = [
             { path = "/config.js", body = "${SITE_URL} ${env:SITE_URL}" },
             { header = "X-Key: ^${SITE_KEY}$", rewrite = "/b?k=${SITE_KEY}" },
@@ -37,17 +38,17 @@ def test_variables_are_inserted_as_text(monkeypatch):
             headers = site.seen("/", {"Host": "b"})["headers"]
             assert [headers.get(name) for name in ["x-a", "x-b", "via"]] == [AWKWARD, "b", None]
             assert site.get("/config.js", {"Host": "a"}).body.decode() == "${SITE_URL} ${env:SITE_URL}"
-            assert headers["x-c"] == "${SITE_V2} ${a:-b} p$${x9"
+            assert headers["x-c"] == "${a:-b} p$${x9"
             targets = [site.seen("/", {"Host": "a", "X-Key": key})["target"] for key in ["a.b+c", "aXbbc"]]
             assert targets == ["/b?k=a%2Eb%2Bc", "/"]
-            assert "SITE_V2 is unset" in site.run("status")
+            assert "request-header keeps ${" in site.run("status")
 
 
-def test_commands_and_unset_variables_keep_their_meaning(monkeypatch):
+def test_commands_and_malformed_references_keep_their_meaning(monkeypatch):
     monkeypatch.setenv("PORT", "1")
     command = "sh -c 'exec server ${PORT} ${SITE_UNSET%a} $${A}'"
     keys = "".join(f'{kind}-command = "{command}"\n' for kind in ["replica", "worker", "release"])
-    with configured(f'access-log = "${{SITE_UNSET}}.log"\n[app.shop]\n{keys}health-path = "/${{"') as site:
+    with configured(f'access-log = "${{site}}.log"\n[app.shop]\n{keys}health-path = "/${{"') as site:
         output = site.run("check")
         assert f"`{command}`" in output and "access-log keeps ${" in output and "health-path keeps ${" in output
 
@@ -61,6 +62,19 @@ def test_a_missing_variable_does_not_turn_off_a_guard(setting, monkeypatch):
     for name in ["SITE_UNSET", "SITE_EMPTY"]:
         with configured("[app.shop]\nREPLICA\n[[app.shop.route]]\n" + setting.replace("@", f"${{{name}}}")) as site:
             assert f"{name} is unset or empty" in site.run("check", status=2)
+
+
+@pytest.mark.parametrize("reference", ["${SITE_UNSET}", "${SITE_UNSET:?set it}", "${SITE_UNSET?}"])
+def test_an_unset_variable_is_refused_wherever_it_stands(reference):
+    setting = f'request-header = "X-Key: {reference}"\n'
+    shop = "[app.shop]\nREPLICA\n"
+    with serving(shop) as site:
+        for line, config in [(2, setting + shop), (4, shop + setting), (5, f"{shop}[[app.shop.route]]\n{setting}")]:
+            site.configure(config)
+            for command in [["check"], ["reload"], ["serve", *FREE_PORTS]]:
+                output = site.run(*command, status=2)
+                assert f"balancer.toml (line {line})" in output and "SITE_UNSET is unset" in output
+        assert "x-key" not in site.seen("/")["headers"]
 
 
 @pytest.mark.parametrize("secret", ["hunter2", "hunter2$\n hunter3,Hunter4"])

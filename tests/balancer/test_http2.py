@@ -161,8 +161,12 @@ def test_a_stalled_download_is_bounded_and_blocks_no_other_stream():
         assert client.message(stalled)[1:] == ((unit * (sent // len(unit) + 1))[:sent], None)
 
 
+# The balancer itself answers /rep, which shows that it has read the frames before that request.
+ONE_AT_A_TIME = ["--cores", "1", "--replica-max", "1", "--control-on-traffic-port", "on"]
+
+
 def test_the_upload_window_opens_only_when_the_replica_takes_the_data():
-    with proxied("--cores", "1", "--replica-max", "1") as (client, _, replica):
+    with proxied(*ONE_AT_A_TIME) as (client, _, replica):
         client.request()
         queued = client.request("POST", end=False)
         for _ in range(32):
@@ -176,7 +180,7 @@ def test_the_upload_window_opens_only_when_the_replica_takes_the_data():
 
 
 def test_small_frames_are_merged_while_they_wait():
-    with proxied("--cores", "1", "--replica-max", "1") as (client, _, replica):
+    with proxied(*ONE_AT_A_TIME) as (client, _, replica):
         client.request()
         queued = client.request("POST", end=False)
         for byte in b"ab" * 65:

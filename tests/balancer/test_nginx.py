@@ -339,7 +339,6 @@ def test_check_reports_hidden_routes():
             "changes the prefix",
             "response-header = '~Location: ^/ -> /a/'",
         ),
-        ("REPLICA", "/rep, /add and /rm", "control-on-traffic-port = 'off'"),
         ("[app.a]\nREPLICA\npath = '/a'\nstrip-path = true", "Location", "rewrite-redirects = false"),
         ("[app.a]\nreplica-address = 'http://127.0.0.1/'\npath = '/a'", "final slash", "strip-path = false"),
         ("[app.a]\nREPLICA\n[[app.a.route]]\npath = '/dist'\nfiles = 'dist'", "alias", "strip-path = true"),

@@ -136,10 +136,10 @@ def test_timeouts_of_zero_do_not_expire():
 def test_the_admin_page_shows_failed_starts_and_counts_only_traffic():
     with configured("replica-command = \"sh -c 'exit 7'\"") as balancer, Browser() as browser:
         browser.ask("Page.navigate", url=f"http://{balancer.admin[0]}:{balancer.admin[1]}/")
-        browser.until("/Server-3 failed to start .* exited with status 7/.test(document.body?.innerText)", "the reason")
+        browser.until("/Server-1 failed to start .* exited with status 7/.test(document.body?.innerText)", "the reason")
         browser.picture("balancer-failed-starts.png")
         balancer.names()
-        assert balancer.ask("GET", "/rm")[0] == 405
+        assert balancer.ask("GET", "/rm", port=balancer.admin)[0] == 405
         assert balancer.ask("GET", "/")[0] == 503
         counts = report(balancer)
         assert (counts["requests"], counts["failed"], balancer.metric("balancer_refused_total")) == (1, 1, 0), counts

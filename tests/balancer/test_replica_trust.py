@@ -164,3 +164,28 @@ def test_check_reports_a_missing_certificate(tmp_path):
     )
     assert result.returncode == 2
     assert "cannot read" in result.stderr and "missing.pem" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("config", "is_refused"),
+    [
+        ("OPTION\nPLAIN", True),
+        ("OPTION\n[app.a]\nPLAIN", True),
+        ("[app.a]\nOPTION\nPLAIN", True),
+        ("OPTION\n[app.a]\nOPTION\nPLAIN\n[app.b]\nhost = 'b'\nSECURE", True),
+        ("[app.a]\nOPTION\nPLAIN\nSERVICE", True),
+        ("OPTION\n[app.a]\nPLAIN\n[app.b]\nhost = 'b'\nSECURE", False),
+        ("OPTION\nPLAIN\nSERVICE", False),
+        ("OPTION\n[app.a]\nPLAIN\n[[app.a.route]]\nSERVICE", False),
+        ("[app.a]\nOPTION\nPLAIN\nreplica-tls = false", False),
+    ],
+)
+def test_options_for_outgoing_tls_are_refused_if_no_connection_uses_them(config, is_refused, tmp_path):
+    config = config.replace("PLAIN", "replica-address = '127.0.0.1:1'")
+    config = config.replace("SECURE", "replica-address = 'https://127.0.0.1:1'")
+    config = config.replace("SERVICE", "forward-auth = 'https://127.0.0.1:1/check'")
+    for option in [f"tls-ca = '{CA.cert}'", "tls-server-name = 'nas.example'"]:
+        (tmp_path / "site.toml").write_text(config.replace("OPTION", option))
+        command = [BALANCER, "check", tmp_path / "site.toml"]
+        done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+        assert (done.returncode, "would get plain HTTP" in done.stderr) == (2 * is_refused, is_refused), done

@@ -29,7 +29,7 @@ def test_all_socket_io_sessions_complete_only_with_the_cookie(node_packages):
             subprocess.check_output(["node", SOCKET_IO, balancer.site, str(count)], timeout=2 * WAIT_SECONDS_MAX)
         )
 
-    text = f"[app.chat]\nreplica-command = \"node '{SOCKET_IO}'\"\n"
+    text = f"[app.chat]\nreplicas = 3\nreplica-command = \"node '{SOCKET_IO}'\"\n"
     with configured(text + 'key = "cookie"') as balancer:
         until(lambda: application(balancer, "chat")["healthy"] == 3, "three healthy replicas")
         ports = sessions(100)

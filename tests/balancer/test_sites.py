@@ -39,6 +39,7 @@ host = ["shop.example", "www.shop.example"]
 replica-command = "gunicorn --bind {host}:{port} app:app"
 replica-directory = "/srv/shop/current"
 replica-env-file = "/srv/shop/env"
+replicas = 3
 key = "cookie"
 
 [app.api]

@@ -8,7 +8,7 @@ import signal
 import pytest
 from balancer.load import Load
 from balancer.releases import new_site
-from balancer.server import Balancer
+from balancer.server import Balancer, demo_replicas
 from support.process_tree import alive, read, status_fields
 from support.programs import BALANCER
 from support.waiting import until
@@ -82,3 +82,18 @@ def test_a_hot_upgrade_loses_no_request_and_keeps_control_of_the_replicas(earlie
                 assert f"\nUid:\t{account.pw_uid}\t" in read(pid, "status")
             output = site.run("logs", "shop")
             assert output.count(f"released by {account.pw_name}") == 2 and "starting two" in output
+
+
+def test_an_application_keeps_its_default_number_of_replicas(earlier, tmp_path):
+    (tmp_path / "balancer.toml").write_text(f'state-directory = "state"\n[app.shop]\n{demo_replicas()}')
+    balancer = Balancer("--config", "balancer.toml", folder=tmp_path)
+    program = balancer.command[0] = shutil.copy(earlier / "balancer", tmp_path)
+    with balancer:
+        names = balancer.names()
+        balancer.settled(len(names))
+        os.unlink(program)
+        shutil.copy(BALANCER, program)
+        balancer.upgrade()
+        assert balancer.names() == names
+    with balancer:
+        assert balancer.names() == names

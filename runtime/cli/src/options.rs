@@ -273,11 +273,11 @@ pub(crate) fn values_in_file<T: CommandFactory>(file: &Path) -> Result<ArgMatche
 }
 
 /// Prefixes an error with the configuration file's name. If the file sets the offending option, the prefix includes the line
-/// number.
+/// number. An error that already names a line, perhaps of an included file, is not changed.
 #[must_use]
 pub fn placed(file: &Path, refused: ExitError) -> ExitError {
     let name = file.display().to_string();
-    if refused.sentence.starts_with(&name) {
+    if refused.sentence.starts_with(&name) || config_file::is_located(&refused.sentence) {
         return refused;
     }
     let line = config_file::line_of_error(file, &refused.sentence, |option| vec![option]);
@@ -287,17 +287,13 @@ pub fn placed(file: &Path, refused: ExitError) -> ExitError {
 /// If `error` concerns an option whose value came from the configuration file, adds the file name and line number to its
 /// message.
 fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
-    if error.status != fatal::STATUS_MISUSE {
+    if error.status != fatal::STATUS_MISUSE || config_file::is_located(&error.sentence) {
         return error;
     }
     let command = command::<T>();
     let matches = command.clone().ignore_errors(true).try_get_matches().ok();
     let line = matches.as_ref().and_then(ArgMatches::subcommand).and_then(|(name, matches)| {
         let file = matches.try_get_one::<PathBuf>("config").ok()??;
-        // The message of an error in an `[app.NAME]` section already has a line number.
-        if error.sentence.starts_with(&format!("{} (line", file.display())) {
-            return None;
-        }
         let options = command.find_subcommand(name)?;
         let is_from_file =
             |arg: &&Arg| matches.value_source(arg.get_id().as_str()) <= Some(ValueSource::DefaultValue);

@@ -34,6 +34,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use web::files::FileStore;
 use wire::http;
 
+/// The error for a reload or a hot upgrade that lacks [`Config::allows_no_sites`].
+pub const REMOVES_ALL_SITES: &str = "the new configuration would remove every site, so the current one stays in effect; if that is \
+    intended, set allow-no-sites = true";
+
 /// The configuration of the balancer, of one of its applications, or of a route.
 ///
 /// A field that is marked as *server-wide* is read only from the top-level configuration.
@@ -58,6 +62,10 @@ pub struct Config {
     /// The applications, each with its own route and replicas. With `None`, all requests go to the replicas that this configuration
     /// describes. Once the value is `Some`, a reload must not change it to `None`. Server-wide.
     pub applications: Option<Arc<[Application]>>,
+    /// Whether there is anything to serve, other than the demo replicas. Server-wide.
+    pub has_sites: bool,
+    /// Whether a configuration without sites may replace one with sites. Server-wide.
+    pub allows_no_sites: bool,
 
     /// Cookie affinity, redirects, header rules, the rate limit, the maintenance mode and error pages.
     pub rules: Rules,
@@ -96,6 +104,8 @@ impl Config {
             inspector: None,
             host: None,
             applications: None,
+            has_sites: true,
+            allows_no_sites: false,
             rules: Rules::default(),
             handling: Handling::default(),
             balancing: BalancingConfig::default(),

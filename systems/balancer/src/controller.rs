@@ -38,7 +38,6 @@ use crate::replicas::{Replica, ReplicaRegistry};
 use crate::shortage::with_priority;
 use confirmations::Confirmations;
 use host_calls::HostCalls;
-use hot_upgrade::UnsupportedState;
 use inspections::Inspections;
 use limit_counters::LimitCounters;
 use machine::{
@@ -157,8 +156,10 @@ impl Controller {
 
     /// Starts the first replicas, or takes over the previous process's replicas.
     pub(crate) fn begin(&mut self, cx: &mut impl Context) {
-        if let Err(UnsupportedState) = self.take_over(cx) {
-            return cx.fail(UnsupportedState::MESSAGE);
+        if let Err(why) = self.take_over(cx) {
+            // The previous process may kill this one before it has printed its failure.
+            log(self.config.logs.warn, "", why);
+            return cx.fail(why);
         }
         self.update_applications(true, cx);
         self.inspect_if_due(cx);

@@ -46,7 +46,7 @@ pub(super) fn with_file(
                 format!("{key} must be a plain value or a list; a section begins with [app.NAME]"),
             ));
         }
-        environment::expand_table(table);
+        environment::expand_table(table).map_err(|(key, why)| invalid_at(lines.of([&*key]), why))?;
     }
     let is_redis = redis_conf::is_for(&command);
     let (mut gathered, defaults) = match &table {
@@ -62,11 +62,8 @@ pub(super) fn with_file(
             (gathered, command_line.defaults.max(Defaults::RedisConf))
         }
         Err(error) => {
-            let line = error.span().map(|span| crate::text::line_at(&text, span.start));
-            let advice = line
-                .and_then(|line| syntax_advice(&command, text.lines().nth(line - 1)?))
-                .unwrap_or_default();
-            return Err(invalid_at(line, format!("TOML parse error: {}{advice}", error.message())));
+            let (line, why) = syntax_error(command.get_name(), &text, error);
+            return Err(invalid_at(line, why));
         }
     };
     gathered.read_command_line(command_line).map_err(ExitError::misuse)?;
@@ -142,6 +139,11 @@ pub(super) fn located(file: &Path, line: Option<usize>, message: &str) -> String
     format!("{}{}: {message}", file.display(), at_line(line))
 }
 
+/// Whether a message begins with a file and a line, as [`located`] writes them.
+pub(super) fn is_located(message: &str) -> bool {
+    message.split_once(": ").is_some_and(|(place, _)| !place.starts_with("--") && place.contains(" (line "))
+}
+
 pub(super) fn read_text(file: &Path) -> Result<String, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
     config_text::decode(&bytes)
@@ -209,25 +211,31 @@ pub(super) fn arrays(table: &toml::Table) -> BTreeMap<String, Vec<String>> {
 /// Returns the error for an unknown option, with its line and the most similar option name.
 fn unknown(command: &Command, subcommand: &str, name: &str, lines: &Lines) -> String {
     let line = at_line(lines.of([name]));
-    let nearest = directive_advice(command, name)
+    let nearest = directive_advice(command.get_name(), name)
         .unwrap_or_else(|| suggestion(command, &[command.get_name(), subcommand, &format!("--{name}")]));
     format!("there is no option {name:?}{line}{nearest}")
 }
 
+/// Returns the line and the message for a file of `program` whose `text` is not valid TOML.
+pub(super) fn syntax_error(program: &str, text: &str, error: &toml::de::Error) -> (Option<usize>, String) {
+    let line = error.span().map(|span| crate::text::line_at(text, span.start));
+    let advice = line.and_then(|line| syntax_advice(program, text.lines().nth(line - 1)?));
+    (line, format!("TOML parse error: {}{}", error.message(), advice.unwrap_or_default()))
+}
+
 /// Returns `; ADVICE` for a line that is not valid TOML, if the cause is recognizable.
-fn syntax_advice(command: &Command, line: &str) -> Option<String> {
+fn syntax_advice(program: &str, line: &str) -> Option<String> {
     if line.contains('\u{a0}') {
         return Some("; the line has a no-break space".into());
     }
     if line.split_once('=').is_some_and(|(_, value)| value.trim_start().starts_with('$')) {
         return Some("; put the value in quotes".into());
     }
-    directive_advice(command, line.split_whitespace().next()?)
+    directive_advice(program, line.split_whitespace().next()?)
 }
 
-fn directive_advice(command: &Command, word: &str) -> Option<String> {
-    (command.get_name() == PROGRAM_WITH_SECTIONS)
-        .then(|| nginx_directives::advice(&redis_conf::plain_name(word)))?
+fn directive_advice(program: &str, word: &str) -> Option<String> {
+    (program == PROGRAM_WITH_SECTIONS).then(|| nginx_directives::advice(&redis_conf::plain_name(word)))?
 }
 
 /// Returns `; did you mean NAME?` if clap rejects `args` and suggests a similar option. Otherwise returns an empty string.

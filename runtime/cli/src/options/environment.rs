@@ -1,8 +1,8 @@
 //! Inserts environment variables into the balancer's configuration file, in the syntax of Docker Compose.
 //!
 //! Strings are expanded after the file has been parsed, and inserted text is never expanded again, so a variable cannot add a setting.
-//! A reference without a value stays text, which the setting's own parser accepts or refuses. It never becomes an empty string, because
-//! that would turn off a guard such as `basic-auth-file`.
+//! A reference without a value is an error. An empty string would turn off a guard such as `basic-auth-file`, and the reference's own text
+//! would be a secret that everybody knows.
 
 use super::redis_conf::plain_name;
 use std::collections::BTreeMap;
@@ -59,7 +59,10 @@ fn may_hold_script(key: &str) -> bool {
 }
 
 /// Expands the strings and lists of a table, but not its inner tables.
-pub(super) fn expand_table(table: &mut toml::Table) {
+///
+/// # Errors
+/// Returns the key and a message for the first reference without a value. A [client](read_as_client) keeps such a reference as text.
+pub(super) fn expand_table(table: &mut toml::Table) -> Result<(), (String, String)> {
     for (key, value) in table {
         let key = plain_name(key);
         let items = match value {
@@ -69,10 +72,15 @@ pub(super) fn expand_table(table: &mut toml::Table) {
         };
         for item in items {
             if let toml::Value::String(text) = item {
+                if let Some(cause) = unset(text).filter(|_| !IS_CLIENT.load(Relaxed)) {
+                    let message = format!("{key}: {cause}; set it, or give it a default after `:-`");
+                    return Err((key, message));
+                }
                 *text = expand(&key, text);
             }
         }
     }
+    Ok(())
 }
 
 fn expand(key: &str, text: &str) -> String {
@@ -193,17 +201,16 @@ pub fn explain(error: &str) -> String {
     unset(&error).map(|cause| format!("{error}; {cause}")).unwrap_or(error)
 }
 
-/// Returns a warning if a `${` in the file's text for `key` is not expanded.
+/// Returns a warning if a `${` in the file's text for `key` does not begin a reference.
 #[must_use]
 pub fn warning(key: &str, text: &str) -> Option<String> {
     if may_hold_script(key) {
         return None;
     }
     let is_malformed = text.split("${").skip(1).any(|part| Reference::parse(part).is_none());
-    let cause = unset(text).or_else(|| {
-        is_malformed.then(|| "a variable is written as ${NAME} or ${NAME:-default}, in capitals".into())
-    })?;
-    Some(format!("{key} keeps ${{…}} as text, because {cause}"))
+    is_malformed.then(|| {
+        format!("{key} keeps ${{…}} as text, because a variable is written as ${{NAME}} or ${{NAME:-default}}, in capitals")
+    })
 }
 
 /// Declares that this process reads the file only to find the admin port, so it does not need the server's other variables.

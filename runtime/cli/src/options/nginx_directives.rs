@@ -49,7 +49,7 @@ const DIRECTIVES: &[(&str, &str)] = &[
     ("ssl ssl-certificate*", "use tls-cert, tls-key and tls-port, or acme-email"),
     ("ssl-client-certificate ssl-verify-client", "use tls-client-ca"),
     ("proxy-ssl-*", "use an https:// address, with tls-ca and tls-server-name"),
-    ("include import", "copy the included settings into this file"),
+    ("import", "use include, for files of [app.NAME] sections"),
     (
         "autoindex* sub-filter* ssi limit-rate* proxy-cache* fastcgi-cache* proxy-intercept-errors fastcgi-intercept-errors satisfy mirror",
         "the balancer does not have this feature",

@@ -1,9 +1,10 @@
-//! The `[app.NAME]` sections of the balancer's configuration file. Each section is parsed like a command line, but without defaults. The
-//! result has only the options that the section sets, so the caller can use them to override the top-level values. A section's
-//! `[[app.NAME.route]]` tables are parsed in the same way.
+//! The `[app.NAME]` sections of the balancer's configuration file and of the files that it includes. Each section is parsed like a command
+//! line, but without defaults. The result has only the options that the section sets, so the caller can use them to override the top-level
+//! values. A section's `[[app.NAME.route]]` tables are parsed in the same way.
 
 use super::config_file::{
-    SECTIONS, arrays, has_name, located, one_line, read_text, settings, suggestion, values_of,
+    PROGRAM_WITH_SECTIONS, SECTIONS, arrays, has_name, located, one_line, read_text, settings, suggestion,
+    syntax_error, values_of,
 };
 use super::redis_conf::plain_name;
 use super::{config_text, environment, nginx_directives};
@@ -50,6 +51,11 @@ impl Place {
             key_lines.insert(name, line_at(key.span().start));
         }
         Self { name: String::new(), route: None, file: file.to_owned(), line, key_lines, texts }
+    }
+
+    /// Returns the file that has the section.
+    pub fn file(&self) -> &Path {
+        &self.file
     }
 
     /// Returns each string and integer with its key, before environment variables are inserted.
@@ -104,15 +110,54 @@ pub struct Section {
     pub routes: Vec<(Place, ArgMatches)>,
 }
 
-/// Parses the sections of a file, in the order of the file.
-pub fn read(file: &Path, of_section: Grammar<'_>, of_route: Grammar<'_>) -> Result<Vec<Section>, ExitError> {
-    let invalid = |why: &str| ExitError::misuse(located(file, None, why));
-    let text = read_text(file).map_err(|why| invalid(&why))?;
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| invalid(error.message()))?;
+/// Parses the sections of the main file and then those of the included files, each in the order of its file.
+///
+/// # Errors
+/// Fails if a file is unreadable or invalid, if an included file has anything but sections, or if two files have the same section.
+pub fn read(
+    main: Option<&Path>,
+    included: &[PathBuf],
+    of_section: Grammar<'_>,
+    of_route: Grammar<'_>,
+) -> Result<Vec<Section>, ExitError> {
     let [mut of_section, mut of_route] = [of_section, of_route].map(|grammar| Grammar {
         options: grammar.options.no_binary_name(true).disable_help_flag(true).mut_args(without_defaults),
         ..grammar
     });
+    let mut sections = Vec::new();
+    let mut files_by_name = BTreeMap::new();
+    for file in main.into_iter().chain(included.iter().map(PathBuf::as_path)) {
+        let invalid = |line, why: &str| ExitError::misuse(located(file, line, why));
+        let text = read_text(file).map_err(|why| invalid(None, &why))?;
+        let table: toml::Table = text.parse().map_err(|error| {
+            let (line, why) = syntax_error(PROGRAM_WITH_SECTIONS, &text, &error);
+            invalid(line, &why)
+        })?;
+        let stray = table.iter().find(|(key, value)| *key != SECTIONS || !value.is_table());
+        if let Some((key, _)) = stray.filter(|_| Some(file) != main) {
+            let why = format!(
+                "an included file has only [{SECTIONS}.NAME] sections: move {key} into a section, or into the main file"
+            );
+            return Err(invalid(config_text::Lines::new(&text).of([&*plain_name(key)]), &why));
+        }
+        let places = places(file, &text);
+        for (place, _) in &places {
+            if let Some(other) = files_by_name.insert(place.name.clone(), file) {
+                let why = format!("{} has this section too: rename one of them", other.display());
+                return Err(place.error_at("", &why));
+            }
+        }
+        sections.extend(parse_sections(&table, places, &mut of_section, &mut of_route)?);
+    }
+    Ok(sections)
+}
+
+fn parse_sections(
+    table: &toml::Table,
+    places: Vec<(Place, Vec<Place>)>,
+    of_section: &mut Grammar<'_>,
+    of_route: &mut Grammar<'_>,
+) -> Result<Vec<Section>, ExitError> {
     let parse = |(place, route_places): (Place, Vec<Place>)| {
         let Some(mut section) = table[SECTIONS][&place.name].as_table().cloned() else {
             return Err(place.error_at("", "expected a section that begins with [app.NAME]"));
@@ -133,12 +178,12 @@ pub fn read(file: &Path, of_section: Grammar<'_>, of_route: Grammar<'_>) -> Resu
             .map(|(route, place)| of_route.parse(route, &place).map(|matches| (place, matches)));
         Ok(Section { routes: routes.collect::<Result<_, _>>()?, place, matches })
     };
-    places(file, &text).into_iter().map(parse).collect()
+    places.into_iter().map(parse).collect()
 }
 
 impl Grammar<'_> {
     fn parse(&mut self, mut table: toml::Table, place: &Place) -> Result<ArgMatches, ExitError> {
-        environment::expand_table(&mut table);
+        environment::expand_table(&mut table).map_err(|(key, why)| place.error_at(&key, &why))?;
         let command = &self.options;
         let mut lists = arrays(&table);
         let mut words = Vec::new();
@@ -159,7 +204,9 @@ impl Grammar<'_> {
                          which the route names in `app`"
                     ),
                     Some(_) => format!("{key} cannot be set for one route: move it above the first route"),
-                    None => format!("{key} applies to the whole server: move it above the first section"),
+                    None => format!(
+                        "{key} applies to the whole server: move it above the first section of the main file"
+                    ),
                 }));
             }
             let values = values_of(arg, &key, value, lists.remove(&key), Some(&table)).map_err(refuse)?;

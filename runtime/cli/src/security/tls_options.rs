@@ -148,6 +148,18 @@ impl DialOptions {
         *self != Self::default()
     }
 
+    /// Returns the name of the first of these options that is set, such as `--tls-ca`.
+    #[must_use]
+    pub fn first_given(&self) -> Option<&'static str> {
+        let options = [
+            ("--tls-ca", self.tls_ca.is_some()),
+            ("--tls-client-cert", self.tls_client_cert.is_some()),
+            ("--tls-client-key", self.tls_client_key.is_some()),
+            ("--tls-server-name", self.tls_server_name.is_some()),
+        ];
+        options.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
+    }
+
     /// Returns the settings for outgoing connections.
     ///
     /// # Errors

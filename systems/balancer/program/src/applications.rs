@@ -29,6 +29,8 @@ impl Serve {
     ) -> Result<Config, ExitError> {
         let mut config = self.config(traffic, admin, cores)?;
         config.host = Some(state.clone());
+        config.has_sites = self.has_sites()?;
+        config.allows_no_sites = self.allow_no_sites;
         // The replicas of all applications inherit the environment from the top-level settings.
         config.replicas.inherited_variables = replica_env();
         let Some(sections) = &self.sections else {

@@ -72,6 +72,8 @@ pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
 fn check_section_exists(Target { app, server }: &Target) -> Result<(), ExitError> {
     if let (Some(file), None) = (&server.file, &server.admin)
         && let Ok(args) = check::read(Some(file))?.with_sections()
+        // The variables in a pattern may be set only for the balancer.
+        && !args.include.iter().any(|pattern| pattern.contains("${"))
         && !args.sections.iter().flatten().any(|section| section.place.name == *app)
     {
         return Err(ExitError::misuse(format!("{} has no application named {app:?}", file.display())));

@@ -4,7 +4,7 @@ use super::access_log;
 use super::container_cleanup::LABEL;
 use super::handling_options::{Replicas, default_buffer_memory, default_file_cache};
 use super::option_values::{KeyOption, NEVER, words};
-use super::options::{DriverName, HeaderOptions, Protocol, Serve};
+use super::options::{DEMO_REPLICAS, DriverName, HeaderOptions, Protocol, Serve};
 use super::state::State;
 use super::stop_times::{QUEUE, StopTimes};
 use super::tls::replica_address;
@@ -309,11 +309,16 @@ impl Serve {
         }
     }
 
+    /// A user's application runs once by default, because it may have timers, or sessions in its memory.
+    fn replica_count(&self, driver: &Driver) -> usize {
+        self.replicas.unwrap_or(if self.has_own_replicas(driver) { DEMO_REPLICAS } else { 1 })
+    }
+
     /// Checks that the number of replicas fits the hash ring of `--ring slots512`, the port range and the balancer's own limit.
     fn check_replica_count(&self, driver: &Driver) -> Result<(), ExitError> {
         let (option, count) = match driver {
             Driver::Static(addresses) => ("--replica-address", addresses.len()),
-            Driver::Process { .. } | Driver::Docker(_) => ("--replicas", self.replicas),
+            Driver::Process { .. } | Driver::Docker(_) => ("--replicas", self.replica_count(driver)),
         };
         let has_slots = matches!(self.algorithm(), Algorithm::Slots512(_));
         let (what, max) = match driver {
@@ -355,11 +360,14 @@ impl Serve {
         config.handling = self.handling.load(self.replica_kind(is_default)?, false)?;
         self.configure_traffic(&mut config.traffic)?;
         self.configure_replicas(&mut config.replicas)?;
-        if self.has_own_replicas(&config.replicas.driver)
-            && (config.handling.lacks_replicas || config.rules.redirect_all_of(&Route::default()))
-        {
+        let has_demo_driver = self.has_own_replicas(&config.replicas.driver);
+        let needs_replicas =
+            !config.handling.lacks_replicas && !config.rules.redirect_all_of(&Route::default());
+        if has_demo_driver && !needs_replicas {
             config.replicas.count = 0;
         }
+        config.admin.control_on_traffic_port =
+            self.control_on_traffic_port.unwrap_or(has_demo_driver && needs_replicas);
         config.buffers.memory = self.buffer_memory.unwrap_or_else(default_buffer_memory);
         config.buffers.disk = self.buffer_disk as u64;
         config.buffers.file_cache = self.file_cache.unwrap_or_else(default_file_cache);
@@ -420,7 +428,6 @@ impl Serve {
     }
 
     fn configure_admin(&self, admin: &mut AdminConfig) -> Result<(), ExitError> {
-        admin.control_on_traffic_port = self.control_on_traffic_port;
         admin.host_names = self.common.host_names();
         admin.operator_tokens = auth::tokens(self.auth_file.as_deref())?;
         admin.tokens = self.logins.tokens(&admin.operator_tokens)?;
@@ -447,7 +454,10 @@ impl Serve {
     }
 
     fn configure_replicas(&self, replicas: &mut ReplicaConfig) -> Result<(), ExitError> {
-        replicas.count = self.replicas;
+        replicas.count = self.replica_count(&replicas.driver);
+        replicas.has_default_count = self.replicas.is_none()
+            && !matches!(replicas.driver, Driver::Static(_))
+            && !self.has_own_replicas(&replicas.driver);
         replicas.start_batch = usize::from(self.start_batch);
         replicas.stop_signal = self.replica.stop_signal;
         replicas.resolve_interval = self.replica.resolve_interval;

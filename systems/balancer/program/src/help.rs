@@ -53,7 +53,7 @@ pub(super) const HELP: Help = Help {
                 ),
                 ("Access log", "access-log-*"),
                 ("Docker", "docker-image docker-*"),
-                ("Administration", "admin-* control-on-traffic-port"),
+                ("Administration", "admin-* control-on-traffic-port include allow-no-sites"),
             ],
         },
         Page { commands: "doctor", common: "config tls-*", headings: &[] },

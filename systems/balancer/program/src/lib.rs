@@ -15,6 +15,7 @@ mod env_file;
 mod guard_warnings;
 mod handling_options;
 mod help;
+mod includes;
 mod inspection;
 mod log_losses;
 mod nginx_warnings;
@@ -40,7 +41,7 @@ use cli::network::ports::{Guard, Ports, no_port, tls_field};
 use cli::process::logs::{self, Level};
 use cli::process::service_manager;
 use machine::Metrics;
-use options::{Action, BeReplica, Cli, REPLICAS, Serve};
+use options::{Action, BeReplica, Cli, DEMO_REPLICAS, Serve};
 use proxy_protocol::ProxyProtocol;
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig, UpgradeHandover};
 use reload::Reloader;
@@ -75,7 +76,7 @@ pub fn main() -> ! {
         }),
         Action::Check(options) => check::run(&options),
         Action::Doctor(certificates) => doctor::show_with_trials(
-            Start { children: REPLICAS, ..Start::on_all_cores(CLIENTS) },
+            Start { children: DEMO_REPLICAS, ..Start::on_all_cores(CLIENTS) },
             certificates.findings::<Cli>()?,
         ),
     })
@@ -145,7 +146,6 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     let uses_connect_check = args.sections.is_none()
         && config.handling.fastcgi.is_none()
         && config.health.check == HealthCheck::Connect;
-    let has_own_paths = config.admin.control_on_traffic_port;
     let credentials = ports.credentials().expect("`secure` has loaded the credentials");
     let certificate_plan = args.certificate_plan(&credentials)?;
     certificate_plan.create_store()?;
@@ -177,9 +177,6 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
         logs::ready(&ready);
         if uses_connect_check {
             logs::say(Level::Info, CONNECT_CHECK);
-            if has_own_paths {
-                logs::say(Level::Info, nginx_warnings::OWN_PATHS);
-            }
         }
     };
     let network = args.sections.is_some().then(|| args.replica.engine.docker_network.clone());

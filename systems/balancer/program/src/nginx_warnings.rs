@@ -24,9 +24,7 @@ const OF_THE_ROUTE: [&str; 9] = [
     "strip-path",
 ];
 
-/// The balancer does not forward its control paths, so an application's page at one of them would be unreachable.
-pub(super) const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
-                                    --control-on-traffic-port off";
+const NO_SITES: &str = "there is no site, because include matches no file with an [app.NAME] section";
 const STRIPPED: &str = "with strip-path, a Location such as /login does not get the prefix, and only browsers are redirected to the prefix's \
                         final slash: set rewrite-redirects = true to change both, or redirect = \"=/PREFIX /PREFIX/ 301\" to match nginx";
 const REWRITTEN: &str = "rewrite changes the prefix, but a replica's redirects do not get it back: add the response-header \
@@ -133,12 +131,10 @@ fn endless_redirect(route: &RouteSection, index: usize) -> Option<(&'static str,
 pub(super) fn differences(args: &Serve, config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     let Some((sections, apps)) = args.sections.as_ref().zip(config.applications.as_deref()) else {
-        let is_chosen = top_level(args).is_some_and(|top| top.sets("control-on-traffic-port"));
-        let is_site = matches!(args.names_replicas(), Ok(true)) || args.handling.directory().is_some();
-        warnings.extend((is_site && args.control_on_traffic_port && !is_chosen).then(|| OWN_PATHS.into()));
         warnings.extend(lacks_host_rule(args, config).then(|| VIRTUAL_HOST.into()));
         return warnings;
     };
+    warnings.extend(sections.is_empty().then(|| NO_SITES.into()));
     let has_only_localhost =
         sections.iter().all(|Section { route, .. }| route.is_internal || route.hosts == ["localhost".into()]);
     let by_name: BTreeMap<_, _> = sections.iter().map(|section| (&section.place.name, section)).collect();

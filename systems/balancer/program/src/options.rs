@@ -28,8 +28,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use web::Network;
 
-/// The default number of replicas.
-pub(super) const REPLICAS: usize = 3;
+/// The default number of demo replicas.
+pub(super) const DEMO_REPLICAS: usize = 3;
 
 #[derive(Parser)]
 #[command(name = "balancer", version = env!("RINGWISE_VERSION"), about = "An HTTP load balancer that starts and supervises its replicas")]
@@ -159,10 +159,10 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_CLIENT_IP_FROM", default_value = "X-Forwarded-For", value_name = "HEADER|proxy-protocol",
           value_parser = client_ip_from)]
     pub(super) client_ip_from: ClientIpFrom,
-    /// Whether /rep, /add and /rm are served on the traffic port as well as on the admin port
-    #[arg(long, env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", default_value = "on",
-          action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
-    pub(super) control_on_traffic_port: bool,
+    /// Whether a balancer without sections serves /rep, /add and /rm on the traffic port as well as on the admin port [default: on for
+    /// the built-in demo replicas, otherwise off]
+    #[arg(long, env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", value_name = "on|off", value_parser = one_of(SWITCH))]
+    pub(super) control_on_traffic_port: Option<bool>,
     /// The part of a request that selects its replica: request-id (no affinity), path, client-ip, header:NAME or cookie (set by the
     /// balancer)
     #[arg(long, env = "RINGWISE_KEY", default_value = "request-id", value_parser = key)]
@@ -178,9 +178,9 @@ pub(super) struct Serve {
     /// replicas, regardless of their key. 0 means no limit [default: 0 with --key client-ip or header:NAME, otherwise 1.25]
     #[arg(long, env = "RINGWISE_LOAD_FACTOR", value_parser = factor)]
     pub(super) load_factor: Option<u32>,
-    /// Initial number of replicas, up to 1024
-    #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
-    pub(super) replicas: usize,
+    /// Initial number of replicas, up to 1024 [default: 1, or 3 for the built-in demo replicas]
+    #[arg(long, env = "RINGWISE_REPLICAS")]
+    pub(super) replicas: Option<usize>,
     /// Maximum number of requests in flight to one replica.
     /// Further requests are queued [default: 256 or 32 per core if that is more, not counting open streams and stalled transfers]
     #[arg(long, env = "RINGWISE_REPLICA_MAX", value_name = "COUNT")]
@@ -208,7 +208,14 @@ pub(super) struct Serve {
     /// (for root), ~/.local/state/ringwise/balancer]
     #[arg(long, env = "RINGWISE_STATE_DIRECTORY", value_name = "DIR")]
     pub(super) state_directory: Option<PathBuf>,
-    /// The `[app.NAME]` sections. `None` means that there are no sections, and the top-level options describe a single
+    /// Pattern of files with further `[app.NAME]` sections, such as `sites/*.toml`. A relative pattern starts at the directory of the
+    /// configuration file. Repeatable
+    #[arg(long, env = "RINGWISE_INCLUDE", value_name = "PATTERN")]
+    pub(super) include: Vec<String>,
+    /// Allow a reload or a hot upgrade that removes every site
+    #[arg(long, env = "RINGWISE_ALLOW_NO_SITES")]
+    pub(super) allow_no_sites: bool,
+    /// The `[app.NAME]` sections. `None` means that there are neither sections nor includes, and the top-level options describe a single
     /// application.
     #[arg(skip)]
     pub(super) sections: Option<Vec<Section>>,

@@ -11,7 +11,7 @@ use super::inspection;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::proxy_protocol::{self, ProxyProtocol};
 use super::state::State;
-use balancer::{Config, Driver};
+use balancer::{Config, Driver, REMOVES_ALL_SITES};
 use cli::options;
 use cli::process::logs;
 use cli::security::tls_options;
@@ -29,6 +29,8 @@ pub(super) struct Reloader {
     state: Arc<State>,
     /// The names of the applications that have a deployed version running, or `None` if the file has never had an `[app.NAME]` section.
     running: Option<BTreeSet<Box<str>>>,
+    /// Whether the current configuration serves anything but the demo replicas.
+    has_sites: bool,
     /// The pages in the current configuration. If one of them has disappeared, other applications can still be deployed.
     pages: BTreeSet<String>,
     certificates: Arc<CertificateManager>,
@@ -52,6 +54,7 @@ impl Reloader {
             first: first.clone(),
             state: state.clone(),
             running: names(config),
+            has_sites: config.has_sites,
             driver: config.replicas.driver.clone(),
             pages: BTreeSet::new(),
             certificates,
@@ -86,9 +89,15 @@ impl Reloader {
             args.rules_of_sections()
                 .for_each(|rules| rules.drop_unreadable_pages(|page| self.pages.contains(page)));
         }
+        let is_site_ignored =
+            self.running.is_some() && !self.has_sites && args.sections.is_none() && args.has_sites()?;
         if self.running.is_some() {
             // If the last section has been removed, continue with an empty list of applications. With `None`, the balancer would
             // start demo replicas, and would serve `/rep`, `/add` and `/rm` on the traffic port, which may be public.
+            args.sections.get_or_insert_default();
+        }
+        if self.removes_all_sites(&args)? {
+            // The replicas of a file without sections would otherwise keep serving, without their access rules.
             args.sections.get_or_insert_default();
         }
         let mut first = self.first.clone();
@@ -102,6 +111,11 @@ impl Reloader {
         }
         let drivers = [first.driver_name()?, args.driver_name()?];
         let mut held_back = args.held_back(&first, drivers);
+        if is_site_ignored {
+            held_back.push(
+                "a site without an [app.NAME] section is served only after a restart or SIGUSR2".into(),
+            );
+        }
         // Keep the original options for starting replicas, so that a replica that is restarted later matches the running ones.
         let addresses = if drivers[0] == drivers[1] { &args.replica } else { &first.replica };
         let signal = if drivers[0] == DriverName::Docker { &first.replica } else { &args.replica };
@@ -118,6 +132,8 @@ impl Reloader {
             held_back
                 .push("the changed replica-protocol takes effect only after a restart or SIGUSR2".into());
         }
+        // The only site may depend on a command that has just been held back.
+        self.removes_all_sites(&args)?;
         args.check_tls_is_kept(&first)?;
         proxy_protocol::check_is_kept(&args, &first)?;
         let mut config = args.all_config(
@@ -166,7 +182,22 @@ impl Reloader {
         inspection::attach(&mut config, &args, &self.state);
         logs::say(logs::Level::Info, "the configuration was reloaded");
         (self.running, self.pages) = (names(&config), pages);
+        self.has_sites = config.has_sites;
         Ok(config)
+    }
+
+    /// Returns whether `args` would remove the last site. That is an error unless they allow it, because a failed template or a full disk
+    /// leaves an empty file, which is valid.
+    fn removes_all_sites(&self, args: &Serve) -> Result<bool, ExitError> {
+        let removes_all = self.has_sites && !args.has_sites()?;
+        if removes_all && !args.allow_no_sites {
+            let error = ExitError::misuse(REMOVES_ALL_SITES);
+            return Err(match &args.common.config {
+                Some(file) => options::placed(file, error),
+                None => error,
+            });
+        }
+        Ok(removes_all)
     }
 }
 

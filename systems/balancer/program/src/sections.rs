@@ -1,6 +1,7 @@
-//! Reads the `[app.NAME]` sections of the configuration file, and checks that their routes are unambiguous.
+//! Reads the `[app.NAME]` sections of the configuration file and of its includes, and checks that their routes are unambiguous.
 
 use super::handling_options::HandlingOptions;
+use super::includes;
 use super::option_values::{route_host, route_path, shell_free_words, user_name};
 use super::options::{
     DriverName, HeaderOptions, HealthOptions, Protocol, ReplicaOptions, RouteSection, Section, Serve,
@@ -110,25 +111,41 @@ fn section_keys() -> BTreeSet<String> {
 }
 
 impl Serve {
-    /// Fills `sections` from the configuration file.
+    /// Fills `sections` from the configuration file and the files that it includes.
     pub(super) fn with_sections(mut self) -> Result<Self, ExitError> {
         self.handling.share_lists(|_| false);
         self.rules.share_lists(|_| false);
-        let Some(file) = self.common.config.as_ref().filter(|file| file.is_file()) else { return Ok(self) };
+        let file = self.common.config.as_deref().filter(|file| file.is_file());
+        if file.is_none() && self.include.is_empty() {
+            return Ok(self);
+        }
+        let included = includes::find(file, &self.include)?;
         let keys = section_keys();
         let options = SectionKeys::augment_args(Self::augment_args_for_update(Command::new("app")));
         let is_allowed = |arg: &Arg| arg.get_long().is_some_and(|key| keys.contains(key));
         let (route_options, is_route_key) = routes::grammar();
         let of_route = Grammar { options: route_options, is_allowed: &is_route_key };
-        let parsed = sections::read(file, Grammar { options, is_allowed: &is_allowed }, of_route)?;
+        let parsed = sections::read(file, &included, Grammar { options, is_allowed: &is_allowed }, of_route)?;
         let inherited = self.inherited();
         let sections: Vec<Section> =
             parsed.into_iter().map(|each| inherited.section(each)).collect::<Result<_, _>>()?;
         routes::check_targets(&sections)?;
         check_routes(&sections)?;
         check_redirect_loops(&sections)?;
-        self.sections = (!sections.is_empty()).then_some(sections);
+        self.sections = (!sections.is_empty() || !self.include.is_empty()).then_some(sections);
         Ok(self)
+    }
+
+    /// Whether these options describe anything to serve, other than the demo replicas.
+    pub(super) fn has_sites(&self) -> Result<bool, ExitError> {
+        Ok(match &self.sections {
+            Some(sections) => !sections.is_empty(),
+            None => {
+                self.names_replicas()?
+                    || self.handling.directory().is_some()
+                    || self.rules.load(false)?.redirect_all_of(&Route::default())
+            }
+        })
     }
 
     /// Returns the options with which each section begins. They omit the long lists and the files that only the server as a whole uses.
@@ -138,6 +155,7 @@ impl Serve {
         args.tls.tls_cert.truncate(1);
         args.tls.tls_key.clear();
         args.common.host_names.clear();
+        args.include.clear();
         args.auth_file = None;
         args.logins.read_token_file = None;
         args
@@ -175,7 +193,7 @@ impl Serve {
         let lifecycle = keys.lifecycle(&args, &place)?;
         // An application that must stop first locks its data, so a second replica could not start.
         if lifecycle.stops_first && !place.sets("replicas") {
-            args.replicas = 1;
+            args.replicas = Some(1);
         }
         if lifecycle.stops_first && args.timeouts.queue_timeout.is_none() {
             args.timeouts.queue_timeout = Some(args.stop_times().stop_first_queue());
@@ -276,11 +294,14 @@ fn check_routes(sections: &[Section]) -> Result<(), ExitError> {
     for Section { place, route, .. } in sections.iter().filter(|section| !section.route.is_internal) {
         for host in route.hosts.iter().map(|host| &**host).chain(route.hosts.is_empty().then_some("*")) {
             if let Some(other) =
-                owners.insert((host, &route.path), &place.name).filter(|other| **other != place.name)
+                owners.insert((host, &route.path), place).filter(|other| other.name != place.name)
             {
+                let file = (other.file() != place.file()).then(|| format!(" in {}", other.file().display()));
                 let message = format!(
-                    "the route {host}{} is ambiguous, because [app.{other}] has it too: change a host or a path",
-                    route.path
+                    "the route {host}{} is ambiguous, because [app.{}]{} has it too: change a host or a path",
+                    route.path,
+                    other.name,
+                    file.unwrap_or_default()
                 );
                 return Err(place.error_at("host", &message));
             }

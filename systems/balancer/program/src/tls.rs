@@ -4,7 +4,6 @@ use super::acme::Plan;
 use super::options::{DriverName, Section, Serve};
 use cli::options;
 use cli::options::values;
-use cli::process::logs::{self, Level};
 use cli::security::tls_options::AcceptOptions;
 use machine::Address;
 use machine::Trust;
@@ -107,26 +106,34 @@ impl Serve {
         // even if the current configuration does not.
         if self.sections.is_some() || self.has_replica_tls()? || self.handling.has_tls_service() {
             config.dial = Some(self.dial_config()?);
-        } else if self.dial.is_given() {
-            logs::say(
-                Level::Warn,
-                "the options for outgoing TLS are ignored without --replica-tls, so replicas get plain HTTP",
-            );
         }
         let sections = self.sections.iter().flatten();
         for Section { place, args, .. } in sections.filter(|section| section.args.dial != self.dial) {
             config
                 .named_dials
                 .insert(place.name.to_string(), args.dial_config().map_err(|error| place.locate(error))?);
-            if !args.has_replica_tls().map_err(|error| place.locate(error))? {
-                let text = format!(
-                    "the options for outgoing TLS of {} are ignored without replica-tls, so its replicas get plain HTTP",
-                    place.name
-                );
-                logs::say(Level::Warn, &text);
-            }
         }
+        self.check_dial_options_are_used()?;
         Ok(config)
+    }
+
+    /// Fails if there are options for outgoing TLS that no connection uses, because their author expects encryption. A section may keep
+    /// them with `replica-tls = false`, for an earlier version that uses TLS.
+    fn check_dial_options_are_used(&self) -> Result<(), ExitError> {
+        let mut is_used = self.sections.as_ref().is_some_and(Vec::is_empty)
+            || self.handling.has_tls_service()
+            || (self.sections.is_none() && self.has_replica_tls()?);
+        for Section { place, args, routes, .. } in self.sections.iter().flatten() {
+            let is_chosen =
+                place.sets("replica-tls") || args.has_replica_tls().map_err(|error| place.locate(error))?;
+            if let Some(key) = place.keys().find(|key| key.starts_with("tls-")).filter(|_| !is_chosen) {
+                return Err(place.error_at(key, &unused_option(key)));
+            }
+            let mut all = routes.iter().map(|route| &route.args).chain([args]);
+            is_used |= is_chosen || all.any(|args| args.handling.has_tls_service());
+        }
+        let unused = self.dial.first_given().filter(|_| !is_used);
+        unused.map_or(Ok(()), |option| Err(ExitError::misuse(unused_option(option))))
     }
 
     fn dial_config(&self) -> Result<DialConfig, ExitError> {
@@ -163,6 +170,12 @@ impl Serve {
             "switching TLS on or off, for clients or for replicas, requires a restart or SIGUSR2",
         ))
     }
+}
+
+fn unused_option(name: &str) -> String {
+    format!(
+        "{name} is for outgoing TLS, but the replicas would get plain HTTP: use {HTTPS} addresses or set replica-tls, or remove the option"
+    )
 }
 
 fn after_scheme<'a>(url: &'a str, scheme: &str) -> Option<&'a str> {

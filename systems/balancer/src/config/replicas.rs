@@ -11,6 +11,8 @@ pub struct ReplicaConfig {
     pub driver: Driver,
     /// The initial number of replicas.
     pub count: usize,
+    /// Whether `count` is only the default for a user's command or image, so that a running application keeps its number.
+    pub has_default_count: bool,
     /// The maximum number of replicas that start or stop concurrently.
     pub start_batch: usize,
     /// The signal that stops a replica's process.
@@ -43,6 +45,7 @@ impl ReplicaConfig {
         Self {
             driver,
             count: 3,
+            has_default_count: false,
             start_batch: 10,
             stop_signal: Signal::Interrupt,
             resolve_interval: Duration::from_secs(5),

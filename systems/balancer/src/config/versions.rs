@@ -33,7 +33,7 @@ pub struct Application {
     pub image_id: Option<Box<str>>,
     /// If a deploy with these settings is impossible, the reason, such as a missing directory.
     pub problem: Option<Box<str>>,
-    /// The value that was last passed to [`Host::save`](super::Host::save). The balancer reads it only when it first sets up
+    /// The value that was last passed to [`Host::save`](super::Host::save). The balancer adopts it only when it first sets up
     /// the application: at start-up, or in the reload that adds the application.
     pub saved: Option<History>,
 }
@@ -68,6 +68,14 @@ pub struct History {
     /// The highest version number so far, including failed deploys.
     pub(crate) last_number: u32,
     pub(crate) scale: Option<Scale>,
+    /// Replaces the default number of replicas, until the configuration sets a number. Only a history that was stored without this field
+    /// has a value, because its application has been running with a higher default.
+    #[serde(default = "former_default_replicas")]
+    pub(crate) kept_replicas: Option<usize>,
+}
+
+fn former_default_replicas() -> Option<usize> {
+    Some(3)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,6 +156,7 @@ impl History {
                 previous: Vec::new(),
                 last_number: 1,
                 scale: saved.as_ref().and_then(|saved| saved.scale),
+                kept_replicas: saved.as_ref().and_then(|saved| saved.kept_replicas),
             },
         }
     }

@@ -75,8 +75,27 @@ impl App {
         self.operation.as_mut().expect("an operation is in progress")
     }
 
+    /// Returns the number of replicas that the application has without a scale operation.
+    pub(super) fn configured_replicas(&self) -> usize {
+        let replicas = &self.configured.config.replicas;
+        self.history
+            .kept_replicas
+            .filter(|_| replicas.has_default_count && replicas.count > 0)
+            .unwrap_or(replicas.count)
+    }
+
+    /// Ends the overrides of the number of replicas that the configuration has outdated. Returns whether the history must be saved.
+    fn follow_configured_replicas(&mut self) -> bool {
+        let replicas = self.configured_replicas();
+        self.history.kept_replicas.take_if(|_| !self.configured.config.replicas.has_default_count);
+        let saved = self.configured.saved.as_ref().and_then(|saved| saved.kept_replicas);
+        self.history.scale.take_if(|scale| scale.configured != replicas).is_some()
+            || saved != self.history.kept_replicas
+    }
+
     pub(super) fn config_of(&self, version: &Version) -> Config {
         let mut config = version.applied_to(&self.configured.config);
+        config.replicas.count = self.configured_replicas();
         if let Some(scale) = self.history.scale.filter(|scale| scale.configured == config.replicas.count) {
             config.replicas.count = scale.replicas;
         }
@@ -152,11 +171,7 @@ impl Controller {
                     log(self.config.logs.warn, "", &message);
                 }
             }
-            let replicas = configured.config.replicas.count;
-            if app.operation.is_none()
-                && !configured.runs_nothing()
-                && app.history.scale.take_if(|scale| scale.configured != replicas).is_some()
-            {
+            if app.operation.is_none() && !configured.runs_nothing() && app.follow_configured_replicas() {
                 let history = app.history.clone();
                 self.save(Save { app: name.clone(), history, requester: None }, cx);
             }

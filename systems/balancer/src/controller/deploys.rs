@@ -196,7 +196,7 @@ impl Controller {
                 if let Some(why) = scale_problem(&self.pools[&app.active].config, replicas) {
                     return Err((400, why));
                 }
-                next.scale = Some(Scale { replicas, configured: app.configured.config.replicas.count })
+                next.scale = Some(Scale { replicas, configured: app.configured_replicas() })
             }
         }
         // A rollback must not hand the application the balancer's own user again.

@@ -5,7 +5,7 @@
 //! version of a deploy is still starting, that deploy fails.
 
 use super::{App, Controller, Phase, Pool};
-use crate::config::{History, Role};
+use crate::config::{History, REMOVES_ALL_SITES, Role};
 use crate::message::Context;
 use crate::replica_id::PoolId;
 use crate::replicas::ReplicaRegistry;
@@ -34,22 +34,16 @@ struct ExportedApp {
     workers: Vec<String>,
 }
 
-/// The previous process has exported its state in a format that this release does not read.
-#[derive(Debug)]
-pub(super) struct UnsupportedState;
-
-impl UnsupportedState {
-    pub(super) const MESSAGE: &str = "the running balancer is older than release 0.1.6, so a hot upgrade cannot take over its replicas; \
-        restart the balancer instead";
-}
+const UNSUPPORTED_STATE: &str = "the running balancer is older than release 0.1.6, so a hot upgrade cannot take over its replicas; \
+    restart the balancer instead";
 
 impl Exported {
     /// Parses the state of the previous process. It has no applications if it is empty or is the state of a single registry.
-    fn parse(state: &[u8]) -> Result<Self, UnsupportedState> {
+    fn parse(state: &[u8]) -> Result<Self, &'static str> {
         if state.is_empty() || ReplicaRegistry::can_import(state) {
             return Ok(Self::default());
         }
-        serde_json::from_slice(state).map_err(|_| UnsupportedState)
+        serde_json::from_slice(state).map_err(|_| UNSUPPORTED_STATE)
     }
 }
 
@@ -138,14 +132,24 @@ impl Controller {
     /// Opens a pool for each pool that the previous process exported. If there are no applications, opens the default pool
     /// instead. If an application has been removed from the configuration, its replicas are not taken over, and the supervisor
     /// stops them when the previous process exits.
-    pub(super) fn take_over(&mut self, cx: &mut impl Context) -> Result<(), UnsupportedState> {
+    pub(super) fn take_over(&mut self, cx: &mut impl Context) -> Result<(), &'static str> {
         let state = core::mem::take(&mut self.imported);
         let mut exported = Exported::parse(&state)?;
+        let had_sites = if exported.apps.is_empty() { ReplicaRegistry::had_site(&state) } else { Some(true) };
+        if had_sites == Some(true) && !self.config.has_sites && !self.config.allows_no_sites {
+            return Err(REMOVES_ALL_SITES);
+        }
         self.has_old_supervisor = !state.is_empty() && !exported.stops_groups;
         self.run_ids.skip_to(exported.last_id);
         self.inherited_containers = exported.containers;
         let Some(applications) = self.config.applications.clone() else {
-            self.open_pool("", None, self.config.clone(), &state, cx);
+            let id = self.open_pool("", None, self.config.clone(), &state, cx);
+            // The user's application does not inherit the number of the demo replicas.
+            let (count, replaces_demo) =
+                (self.config.replicas.count, had_sites == Some(false) && self.config.has_sites);
+            if let Some(pool) = self.pool_mut(id).filter(|_| replaces_demo) {
+                pool.registry.scale(count, cx.now());
+            }
             return Ok(());
         };
         for configured in applications.iter() {

@@ -1,6 +1,6 @@
 //! Decides who may change the balancer, and who may see the commands and the output of its replicas.
 //!
-//! An *operator* may do both. An operator has a token with full access, or is a local user whom the balancer trusts.
+//! An *operator* may do both. An operator has a token with full access, or is the balancer's user or root on this machine.
 
 use super::caller::{Caller, Operator};
 use super::client::{Client, ClientPort};
@@ -67,19 +67,13 @@ impl AdminAccess {
             let name = token_name(&config.admin.operator_tokens, authorization).map(Into::into);
             return Ok(Caller::Operator(Operator::Token { name, from }));
         }
-        let is_local_request = !may_be_relayed(port, head, &config.traffic.client_ip_from)
-            && is_local(peer, &head.fields, &config.traffic.trusted_proxies);
-        if is_local_request && !has_readers {
-            // The connection of a forwarded request belongs to the proxy, so its user does not identify the sender.
-            // The lookup needs several system calls, so its result is kept for the connection.
-            if is_local(peer, &head.fields, &[])
-                && *client.user.get_or_insert_with(|| cx.user(conn)) == User::Own
-            {
-                return Ok(Caller::Operator(Operator::OwnUser));
-            }
-            if tokens.is_empty() && config.applications.is_none() {
-                return Ok(Caller::Operator(Operator::LocalUser));
-            }
+        let is_local_request =
+            !may_be_relayed(port, head, &config.traffic.client_ip_from) && is_local(peer, &head.fields, &[]);
+        // The connection of a forwarded request belongs to the proxy, so its user does not identify the sender.
+        // The lookup needs several system calls, so its result is kept for the connection.
+        if is_local_request && !has_readers && *client.user.get_or_insert_with(|| cx.user(conn)) == User::Own
+        {
+            return Ok(Caller::Operator(Operator::OwnUser));
         }
         if is_open {
             return Ok(Caller::Viewer);

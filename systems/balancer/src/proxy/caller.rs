@@ -20,8 +20,6 @@ pub(crate) enum Operator {
         from: Option<IpAddr>,
     },
     OwnUser,
-    /// Another local user, or any client of a trusted local proxy.
-    LocalUser,
 }
 
 impl fmt::Display for Operator {
@@ -35,7 +33,6 @@ impl fmt::Display for Operator {
                 from.map_or(Ok(()), |from| write!(f, " from {from}"))
             }
             Self::OwnUser => f.write_str("the balancer's user or root"),
-            Self::LocalUser => f.write_str("an unidentified local user"),
         }
     }
 }

@@ -44,6 +44,9 @@ struct ExportedState {
     /// Whether the exporting process may still share the replicas with its own predecessor.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     has_predecessor: bool,
+    /// Whether the exporting process served anything but the demo replicas, if that is known.
+    #[serde(default)]
+    has_site: Option<bool>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -116,6 +119,7 @@ impl ReplicaRegistry {
             replicas,
             addresses,
             initial_replicas,
+            has_site: Some(self.config.has_sites),
             has_predecessor: self.rollout.begins_at.is_some(),
         })
         .ok()
@@ -166,6 +170,12 @@ impl ReplicaRegistry {
     pub(crate) fn can_import(state: &[u8]) -> bool {
         serde_json::from_slice::<ExportedState>(state)
             .is_ok_and(|state| state.addresses.is_some() || state.initial_replicas.is_some())
+    }
+
+    /// Whether the process that has exported `state` served anything but the demo replicas, if that is known.
+    pub(crate) fn had_site(state: &[u8]) -> Option<bool> {
+        let state = serde_json::from_slice::<ExportedState>(state).ok()?;
+        state.has_site.or(state.addresses.map(|_| true))
     }
 
     /// Imports the state of the previous process. Malformed state is ignored, and new replicas are started instead.

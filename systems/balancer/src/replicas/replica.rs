@@ -141,7 +141,7 @@ pub struct Replica {
     pub(super) is_initial: bool,
     /// Whether the replica is being removed for good, for example by `/rm` or because its addition failed. It is not restarted.
     pub(super) is_leaving: bool,
-    /// The replica's address has disappeared from the configuration. The replica is removed once another replica serves.
+    /// The replica is removed once another replica serves, because its address has left the configuration or it has a successor.
     pub(super) is_obsolete: bool,
     pub(crate) last_error: Option<String>,
 }

@@ -3,11 +3,12 @@
 //! A hot upgrade takes over the running replicas, although the new configuration may have a different command or image.
 //! Each replica therefore carries a fingerprint of the settings with which it was started, and outdated replicas are
 //! restarted one at a time. The rollout pauses while a restarted replica is not healthy, so a broken command takes down
-//! only one replica.
+//! only one replica. A lone replica keeps serving until its successor does.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
 use crate::config::{Config, Docker, Driver};
+use crate::control::replica_names;
 use machine::Instant;
 use serde_json::json;
 use state::hash::hash64;
@@ -83,7 +84,16 @@ impl ReplicaRegistry {
             ReplicaState::Draining { .. } | ReplicaState::Stopping { .. } | ReplicaState::Killed => true,
             state => !state.is_available() && !self.rollout.is_outdated(replica),
         };
-        if self.rollout.begins_at.is_none() && !self.listed().any(must_wait) {
+        if self.rollout.begins_at.is_some() || self.listed().any(must_wait) {
+            return;
+        }
+        let may_overlap = self.serves_requests && !self.config.lifecycle.stops_first;
+        if may_overlap && next.state.is_available() && self.listed().count() == 1 {
+            self.actions
+                .push(Action::Inform(format!("starting a successor of {} with the new settings", next.name)));
+            self.replicas[index].is_obsolete = true;
+            self.insert(&self.free_name(1, replica_names::initial), None, now);
+        } else {
             self.actions.push(Action::Inform(format!("restarting {} with the new settings", next.name)));
             self.drain_and_stop(index, Some(self.config.timeouts.drain), now);
         }
@@ -104,7 +114,11 @@ impl ReplicaRegistry {
         let has_other_count =
             !self.is_static() && wanted != self.rollout.initial_replicas && wanted != listed;
         let count = has_other_count.then(|| {
-            format!("replicas = {wanted} applies only at startup, and {listed} exist now; use /add and /rm to change the number")
+            if self.config.replicas.has_default_count {
+                format!("{listed} replicas exist now, but the next start will run {wanted}; set replicas to choose the number")
+            } else {
+                format!("replicas = {wanted} applies only at startup, and {listed} exist now; use /add and /rm to change the number")
+            }
         });
         let options = match self.config.replicas.driver {
             Driver::Docker(_) => "Docker options or stop-signal",

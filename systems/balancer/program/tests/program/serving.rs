@@ -117,11 +117,11 @@ fn examples_are_valid_and_match_the_manual() {
     let expected = [
         (
             "behind-tls-proxy",
-            "3 replicas running `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000",
+            "1 replica running `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000",
         ),
-        ("containers", "3 replicas in containers of my-application, clients at 127.0.0.1:5000"),
-        ("express", "3 replicas running `node server.js`, clients at 127.0.0.1:5000"),
-        ("flask", "3 replicas running `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000"),
+        ("containers", "1 replica in containers of my-application, clients at 127.0.0.1:5000"),
+        ("express", "1 replica running `node server.js`, clients at 127.0.0.1:5000"),
+        ("flask", "1 replica running `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000"),
         ("nginx", "2 replicas at 127.0.0.1:8081, 127.0.0.1:8082, clients at 127.0.0.1:5000"),
         ("own-replicas", "5 replicas running the built-in demo, clients at 127.0.0.1:5000"),
         ("static-site", "no replicas, files in FOLDER/site, clients at 127.0.0.1:5000"),

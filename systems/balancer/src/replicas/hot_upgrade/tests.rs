@@ -88,8 +88,11 @@ fn the_exported_state_has_the_fields_that_other_versions_read() {
             ports[id - 1]
         )
     };
-    let expected =
-        format!("{{\"lives\":2,\"replicas\":[{},{}],\"initial_replicas\":2}}", replica(1), replica(2));
+    let expected = format!(
+        "{{\"lives\":2,\"replicas\":[{},{}],\"initial_replicas\":2,\"has_site\":true}}",
+        replica(1),
+        replica(2)
+    );
     assert_eq!(old.export_state(), Some(expected));
 }
 
