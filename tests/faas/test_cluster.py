@@ -43,6 +43,8 @@ def test_contradictory_options_are_refused():
     check_refused(f"serve --no-dispatcher -w 2 {store}", "--workers has no effect")
     check_refused(f"serve -m pull --label gpu {store}", "only to local workers")
     check_refused(f"serve {store}/first", "the database must be a number")
+    check_refused(f"serve {store} --tls-ca {AUTHORITY.cert}", "use a rediss:// URL")
+    check_refused(f"dispatcher {store} --tls-server-name localhost", "use a rediss:// URL")
     check_refused(f"serve {store} --store-lease 0", "--store-lease must")
     check_refused(f"serve {store} --store-password-file /dev/null", "exactly one line")
 

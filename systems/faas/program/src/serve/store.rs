@@ -79,7 +79,13 @@ impl StoreOptions {
         if !LEASES.contains(&self.store_lease) {
             return Err(ExitError::misuse("--store-lease must be from 500ms to 1h"));
         }
-        self.warn_about_exposure(&url);
+        if let Some(option) = self.dial.first_given().filter(|_| !url.is_tls()) {
+            return Err(ExitError::misuse(format!(
+                "{option} is for TLS to the store, but the connection would not be encrypted: use a rediss:// URL, or remove the \
+                 option and its environment variable"
+            )));
+        }
+        Self::warn_about_exposure(&url);
         if let Some(path) = &self.store_password_file {
             let refused = |why| ExitError::misuse(format!("--store-password-file {}: {why}", path.display()));
             url.set_password(&read_password(path).map_err(refused)?);
@@ -95,21 +101,13 @@ impl StoreOptions {
         }))
     }
 
-    fn warn_about_exposure(&self, url: &RedisUrl) {
+    fn warn_about_exposure(url: &RedisUrl) {
         let is_argument =
             std::env::args_os().any(|arg| arg.to_string_lossy().split('=').next() == Some("--store"));
         if url.has_password() && is_argument {
             let warning = "other users of this machine and submitted functions can read the password in the command line: \
                 use --store-password-file, or put the URL in RINGWISE_STORE";
             logs::say(Level::Warn, warning);
-        }
-        // This is only a warning, because the TLS options may come from environment variables that are meant for the Python
-        // client or for workers.
-        if self.dial.is_given() && !url.is_tls() {
-            logs::say(
-                Level::Warn,
-                "the connection to the store is not encrypted: the TLS options need a rediss:// URL",
-            );
         }
     }
 
