@@ -1,6 +1,6 @@
 //! Expands `${…}` in an env file. A reference gets the result that a POSIX shell gives it, or it is refused.
 //!
-//! The configuration file has other rules, under which a reference without a value stays text.
+//! The configuration file has other rules, under which a reference without a value is an error.
 
 use super::{SIZE_MAX, TOO_LARGE, Values};
 use cli::options::environment;
