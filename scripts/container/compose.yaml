@@ -54,8 +54,8 @@ services:
     image: ringwise-balancer
     environment: { <<: *open, RINGWISE_REPLICA_ADDRESS: "replica:5000" }
     ports: ["127.0.0.1:5000:5000"]
-    # Requests may take 60 s to finish, but Docker would kill the balancer after 10 s.
-    stop_grace_period: 70s
+    # A stop may take twice the drain timeout of 60 s, but Docker would kill the balancer after 10 s.
+    stop_grace_period: 130s
     depends_on: [replica]
   faas:
     <<: *ringwise
@@ -72,7 +72,7 @@ services:
     image: ringwise-balancer
     command: serve --replica-address faas:8000 --health-path /healthz --response-timeout 90s
     ports: ["127.0.0.1:8000:5000"]
-    stop_grace_period: 70s
+    stop_grace_period: 130s
     depends_on: [faas]
   scheduler:
     <<: *ringwise

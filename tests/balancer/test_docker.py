@@ -201,7 +201,7 @@ def test_a_container_that_hangs_is_replaced(engine):
         balancer.settled(2)
         kills = ["--filter", "event=kill", "--filter", f"container={container}", "--format", "{{.Actor.Attributes.signal}}"]
         signals = engine.docker("events", "--since", "1", "--until", str(time.time()), *kills)[1].split()
-        assert signals[:2] == ["2", "9"], signals
+        assert signals[:2] == ["15", "9"], signals
         assert "Server-1 was killed" in balancer.process.logged()
 
 

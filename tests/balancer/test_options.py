@@ -77,7 +77,7 @@ def test_a_new_command_is_held_back_until_every_replica_runs_it():
     with configured(gunicorn(1), *common) as balancer:
         balancer.settled(2)
         held = reload(balancer, gunicorn(2), 'tcp-keepalive = "7s"', 'stop-timeout = "2m"', *common)
-        assert [each.split()[0] for each in held] == ["tcp-keepalive", "replica-command", "drain-timeout"], held
+        assert [each.split()[0] for each in held] == ["tcp-keepalive", "replica-command"], held
         balancer.upgrade()
         until(lambda: is_rolled_out(balancer), lambda: f"the rollout ends: {report(balancer)}")
         responses = {balancer.ask("GET", "/") for _ in range(20)}

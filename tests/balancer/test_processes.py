@@ -104,7 +104,7 @@ def test_an_application_with_only_a_worker_gets_no_requests_and_reports_its_fail
             assert site.get() == 404
             until(lambda: "mail: worker-1 exited with status 4" in site.run("status"), "the failure in the status")
             assert "worker-1: no queue" in site.run("logs", "mail")
-            site.run("deploy", "mail")
+            assert "worker-1 exited with status 4" in site.run("deploy", "mail", status=1)
 
 
 def test_stop_first_never_runs_two_versions_and_fails_no_request():

@@ -71,7 +71,7 @@ def working(wrapper, seconds, settings=""):
 def test_a_worker_finishes_its_task_before_its_successor_starts(wrapper):
     count = wrapper.count("{0}")
     with working(wrapper, 0.1) as (site, events):
-        assert "still finishing its work; `balancer status`" in site.run("deploy", "shop")
+        site.run("deploy", "shop")
         until(lambda: len(events()) == 3 * count, lambda: f"the new workers: {events()}")
         groups, names = zip(*events(), strict=True)
         assert names[count:] == ("status=0,signals=1",) * count + ("begun",) * count
@@ -97,7 +97,7 @@ def test_a_replica_under_a_wrapper_finishes_its_work_or_is_reported(seconds):
 @pytest.mark.parametrize("seconds", [0.1, 600])
 def test_a_wrapped_replica_without_sections_finishes_its_work_or_is_reported(seconds):
     command = f"sh -c '{sys.executable} -S worker.py {seconds} & {COMMAND}; exit'"
-    options = ["--replicas", "1", "--replica-command", command, "--stop-signal", "TERM"]
+    options = ["--replicas", "1", "--replica-command", command]
     with new_site("") as site:
         (site.folder / "one/worker.py").write_text(WORKER)
         events = site.folder / "events"

@@ -1,10 +1,13 @@
 """Tests that a stop waits for open work without keeping visitors out, and reports the work that it interrupts."""
 
+import collections
 import contextlib
 import os
+import random
 import re
 import signal
 import socket
+import time
 
 import pytest
 from support.ports import claim
@@ -13,6 +16,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 from support.web_servers import start_server
 
+from balancer import slow_flow
 from balancer.manual_replica import read_until
 from balancer.routed import configured, fetch
 from balancer.server import Balancer
@@ -22,8 +26,13 @@ APPLICATION = r"""
 const polls = [];
 require("http").createServer((request, response) => {
   if (request.url === "/poll") return polls.push(response);
+  if (request.url === "/upload") return response.write("started"), request.resume().on("end", () => response.end("stored"));
   if (request.url === "/polls") return response.end(String(polls.length));
   if (request.url === "/answer") polls.splice(0).forEach((poll) => poll.end("answer"));
+  if (request.url === "/drip") {
+    const timer = setInterval(() => response.write("started"), 50);
+    return polls.push({ end: (text) => (clearInterval(timer), response.end(text)) });
+  }
   if (request.url === "/file") return response.end(Buffer.alloc(60000));
   if (!["/job", "/dashboard"].includes(request.url)) return response.end(String(process.pid));
   response.writeHead(200, { "Content-Type": "text/event-stream" }).write("data: started\n\n");
@@ -44,7 +53,7 @@ http {
 """
 SITE = '[app.site]\nreplicas = 1\nreplica-command = "node app.js {port}"\n'
 PATIENT = 'drain-timeout = "5m"\n'
-WORKER = """stop-signal = "TERM"
+WORKER = """
 worker-command = "sh -c 'trap \\"touch signalled\\" TERM; echo $$ > worker; until [ -e finish ]; do sleep 0.05; done'"
 """
 UPGRADE = "Connection: upgrade\r\nUpgrade: websocket\r\n"
@@ -101,10 +110,10 @@ def await_worker(site):
     return int(until((site.folder / "worker").read_text, "the task to begin"))
 
 
-def order(balancer, action):
+def order(balancer, action, app="site"):
     """Sends an operation, and returns the connection on which its result arrives."""
     connection = socket.create_connection(balancer.admin, WAIT_SECONDS_MAX)
-    connection.sendall(f"POST /apps/site/{action} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+    connection.sendall(f"POST /apps/{app}/{action} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
     return connection
 
 
@@ -198,6 +207,8 @@ def count_interruptions(balancer, option):
     ],
 )
 def test_interrupted_requests_are_reported_once_with_their_timeout(stop, websockets, option):
+    """`option` ends the nine streams, whereas the drain timeout always ends the POST request."""
+    expected = collections.Counter([option] * 9 + ["drain-timeout"])
     config = f'access-log = "access.log"\ndrain-timeout = "200ms"\n{websockets}\n'
     with (
         serving(config + SITE + "stop-first = true" * (stop == "stop-first")) as (site, balancer),
@@ -217,29 +228,188 @@ def test_interrupted_requests_are_reported_once_with_their_timeout(stop, websock
         else:
             with order(balancer, "deploy"):
                 receive(post, b"The balancer stopped the replica")
-                total = f"a request was interrupted because of --{option} (10 in all)".encode()
+                total = f"a request was interrupted because of --{option} ({expected[option]} in all)".encode()
                 until(lambda: total in fetch(balancer.admin, "/problems").body, "the problem")
         for stream in streams:
             await_end(stream)
-        until(lambda: count_interruptions(balancer, option) == 10, "the warnings")
+        until(lambda: {each: count_interruptions(balancer, each) for each in expected} == expected, "the warnings")
         assert "at Server-1" not in balancer.process.logged()
         entry = until(lambda: re.search("GET /socket.*\n", (site.folder / "access.log").read_text()), "the entry")
         assert entry[0].endswith(" cut\n")
 
 
-def test_a_short_websocket_timeout_limits_all_requests_in_a_hot_upgrade():
+def begin_stop(balancer, stop, stack):
+    if stop.startswith("SIG"):
+        balancer.process.send_signal(signal.Signals[stop])
+    else:
+        stack.enter_context(order(balancer, "deploy"))
+    if stop == "SIGUSR2":
+        balancer.await_successor()
+
+
+@pytest.mark.parametrize("stop", ["deploy", "stop-first", "SIGTERM", "SIGUSR2"])
+def test_a_short_websocket_timeout_ends_only_websockets_and_event_streams(stop):
+    config = PATIENT + 'websocket-drain-timeout = "100ms"\n' + SITE + "stop-first = true" * (stop == "stop-first")
+    with serving(config) as (_, balancer), contextlib.ExitStack() as stack:
+        streams = [open_stream(balancer.http, "/", UPGRADE), open_stream(balancer.http)]
+        upload = stack.enter_context(begin_upload(balancer.http))
+        begin_stop(balancer, stop, stack)
+        for stream in streams:
+            await_end(stack.enter_context(stream))
+        finish_upload(upload)
+        until(lambda: count_interruptions(balancer, "websocket-drain-timeout") == 2, "the warning")
+
+
+def test_a_long_websocket_timeout_does_not_keep_a_replica_for_other_requests():
     with (
-        serving(PATIENT + 'websocket-drain-timeout = "100ms"\n' + SITE) as (site, balancer),
-        open_stream(balancer.http, "/", UPGRADE) as tunnel,
-        send(balancer.http, "/poll") as poll,
+        serving('drain-timeout = "200ms"\nwebsocket-drain-timeout = "5m"\n' + SITE) as (_, balancer),
+        open_stream(balancer.http, "/drip") as download,
+        order(balancer, "deploy"),
     ):
-        until(lambda: site.get("/polls").body == b"1", "the poll to arrive")
+        await_end(download)
+        until(lambda: count_interruptions(balancer, "drain-timeout") == 1, "the warning")
+
+
+def begin_upload(address):
+    """Returns once the replica has received the head of a request whose body is incomplete."""
+    upload = send(address, "/upload", "Content-Length: 2\r\n")
+    upload.sendall(b"a")
+    if not upload.recv(1, socket.MSG_PEEK):
+        upload.close()
+        raise ConnectionResetError
+    receive(upload, b"started")
+    return upload
+
+
+def finish_upload(upload):
+    upload.sendall(b"a")
+    receive(upload, b"stored")
+
+
+def is_refused(address):
+    """Fails with a timeout if a visitor is left waiting."""
+    try:
+        return fetch(address, "/").status != 200
+    except ConnectionError:
+        return True
+
+
+@pytest.mark.parametrize("origin", ["top level", "section", "reload"])
+def test_the_last_request_of_a_shutdown_gets_its_drain_timeout_and_later_ones_are_refused(origin):
+    hasty = 'drain-timeout = "1ms"\n'
+    config = {"top level": PATIENT + SITE, "section": hasty + SITE + PATIENT, "reload": hasty + SITE}[origin]
+    with serving(config + 'stop-timeout = "1ms"') as (site, balancer), contextlib.ExitStack() as stack:
+        if origin == "reload":
+            site.configure(PATIENT + SITE)
+            site.run("reload")
+        upload = stack.enter_context(begin_upload(balancer.http))
+        balancer.process.terminate()
+        await_wind_down(balancer)
+        # As on a busy site, a request is open at all times.
+        with contextlib.suppress(ConnectionError):
+            while True:
+                following = stack.enter_context(begin_upload(balancer.http))
+                finish_upload(upload)
+                upload = following
+        assert is_refused(balancer.http)
+        time.sleep(9 if origin == "top level" else 3)
+        finish_upload(upload)
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_a_hot_upgrade_finishes_advancing_transfers_and_first_requests_like_a_reload_of_nginx(tmp_path):
+    nginx, theirs = start_nginx(tmp_path)
+    config = 'drain-timeout = "3s"\nwebsocket-drain-timeout = "0"\nhead-timeout = "1m"\n' + SITE
+    with serving(config) as (_, balancer), contextlib.ExitStack() as stack:
+        addresses = [theirs, balancer.http]
+        silent = [stack.enter_context(socket.create_connection(each, WAIT_SECONDS_MAX)) for each in addresses]
+        downloads = [stack.enter_context(open_stream(each, "/drip")) for each in addresses]
+        nginx.send_signal(signal.SIGHUP)
+        begin_stop(balancer, "SIGUSR2", stack)
+        time.sleep(6)
+        for connection, download in zip(silent, downloads, strict=True):
+            connection.sendall(b"POST /answer HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
+            receive(connection, b"200 OK")
+            receive(download, b"answer")
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_a_hot_upgrade_waits_for_the_first_request_of_an_http2_client():
+    with (
+        serving('head-timeout = "1m"\n' + SITE) as (_, balancer),
+        socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as client,
+    ):
+        client.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0))
+        assert client.recv(1)
         balancer.process.send_signal(signal.SIGUSR2)
         balancer.await_successor()
-        await_end(tunnel)
-        receive(poll, b"The balancer is shutting down")
+        time.sleep(2)
+        client.sendall(frame(1, 5, 1, b"\x82\x86\x04\x05/file\x01\x01a"))
+        receive(client, bytes(100))
+
+
+def test_a_signal_limits_the_old_process_of_a_hot_upgrade():
+    with serving('drain-timeout = "3s"\n' + SITE) as (_, balancer), open_stream(balancer.http, "/drip") as download:
+        balancer.process.send_signal(signal.SIGUSR2)
+        balancer.await_successor()
+        balancer.process.terminate()
+        await_end(download)
         assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
-        until(lambda: count_interruptions(balancer, "websocket-drain-timeout") == 2, "the warning")
+
+
+def test_no_stop_loses_an_accepted_request_of_a_steady_flow(full):
+    seed = int(os.environ.get("RINGWISE_SEED", "1"))
+    scale, drain = (1, 65) if full else (0.04, 15)
+    patience = 3 * drain + WAIT_SECONDS_MAX
+    stops = ["restart", "hot upgrade", "shop", "wiki"] * (2 if full else 1)
+    random.Random(seed).shuffle(stops)
+    config = f"""drain-timeout = "{drain}s"
+response-timeout = "2m"
+replica-command = "node app.js {{port}}"
+[app.shop]
+host = "shop"
+replicas = 2
+[app.wiki]
+host = "wiki"
+stop-first = true
+"""
+    address = ("127.0.0.1", claim())
+    ports = ["--port", str(address[1]), "--admin-port", "0"]
+    may_be_refused = set()
+    with configured(config) as site, contextlib.ExitStack() as stack:
+        site.write("app.js", slow_flow.APPLICATION)
+        start = lambda: stack.enter_context(Balancer("--config", "balancer.toml", folder=site.folder, ports=ports))
+        balancers = [start()]
+        pids = [balancers[-1].pid]
+        with slow_flow.flowing(address, ["shop", "wiki"], random.Random(seed), scale) as requests:
+            for stop in stops:
+                time.sleep(30 * scale)
+                balancer = balancers[-1]
+                if stop == "restart":
+                    first = len(requests)
+                    os.kill(balancer.pid, signal.SIGTERM)
+                    until(lambda: not alive(pids), "the exit", patience)
+                    balancers.append(start())
+                    may_be_refused.update(range(first - 1, len(requests)))
+                elif stop == "hot upgrade":
+                    os.kill(balancer.pid, signal.SIGUSR2)
+                    balancer.await_successor()
+                else:
+                    with order(balancer, "deploy", stop) as deploy:
+                        deploy.settimeout(patience)
+                        receive(deploy, b"successful")
+                pids.append(balancers[-1].pid)
+        begun = set(map(int, (site.folder / "begun").read_text().split()))
+        failed = [request for request in requests if request.error]
+        assert not [each for each in failed if each.number in begun or each.number not in may_be_refused]
+        assert {each.error for each in failed} <= {
+            "ConnectionRefusedError",
+            "ConnectionResetError",
+            "RemoteDisconnected",
+            "BrokenPipeError",
+        }
+        assert {each.kind for each in requests if not each.error} == set(slow_flow.KINDS)
+        assert not any("interrupted because" in each.process.logged() for each in balancers)
 
 
 def test_a_shutdown_after_a_hot_upgrade_waits_for_the_requests_of_the_old_process():

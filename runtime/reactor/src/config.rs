@@ -76,6 +76,8 @@ pub struct RuntimeConfig<C> {
     pub rx_timestamps: bool,
     /// How long a shutdown may take.
     pub shutdown_timeout: Duration,
+    /// Computes the new `shutdown_timeout` after each reload.
+    pub reloaded_shutdown_timeout: Option<fn(&C) -> Duration>,
     /// How long this process may keep serving its clients after a hot upgrade. Defaults to `shutdown_timeout`. If a
     /// termination signal arrives during this period, the remaining time is cut to `shutdown_timeout`, and the
     /// service's `on_shutdown` is not called again. If no more than `shutdown_timeout` remains, the signal makes the
@@ -143,6 +145,7 @@ impl<C> RuntimeConfig<C> {
             limits: Limits::default(),
             rx_timestamps: false,
             shutdown_timeout: Duration::from_secs(10),
+            reloaded_shutdown_timeout: None,
             upgrade_timeout: None,
             must_complete: false,
             spin: Duration::ZERO,

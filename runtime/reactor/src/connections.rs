@@ -189,13 +189,15 @@ impl Connections {
         }
     }
 
-    /// Whether any TLS client has yet to send its first request, or any proxy its preamble.
-    pub(crate) fn has_new_tls_client(&self) -> bool {
+    /// Whether any proxy has yet to send its preamble, or any TLS client its first request. With `only_in_handshake`, a TLS client counts
+    /// only until its handshake is complete.
+    pub(crate) fn has_new_tls_client(&self, only_in_handshake: bool) -> bool {
         !self.preambles.is_empty()
-            || self
-                .table
-                .iter()
-                .any(|(_, conn)| conn.is_usable() && conn.tls.as_ref().is_some_and(|tls| tls.awaits_request))
+            || self.table.iter().any(|(_, conn)| {
+                conn.is_usable()
+                    && conn.tls.as_ref().is_some_and(|tls| tls.awaits_request)
+                    && (!only_in_handshake || conn.is_handshaking())
+            })
     }
 
     /// Whether any connection that can still send has unsent output.
@@ -203,10 +205,10 @@ impl Connections {
         self.table.iter().any(|(_, conn)| conn.can_send() && conn.has_sendable_output())
     }
 
-    /// Whether the service had closed a connection by this time whose peer has not yet acknowledged all output.
-    pub(crate) fn has_undelivered(&self, closed_by: Instant) -> bool {
+    /// Whether the service has closed a connection, at a time that `counts`, whose peer has not yet acknowledged all output.
+    pub(crate) fn has_undelivered(&self, counts: impl Fn(Instant) -> bool) -> bool {
         self.table.iter().any(|(_, conn)| {
-            matches!(&conn.state, State::Flushing(closing) | State::Lingering(closing) if closing.closed_at() <= closed_by)
+            matches!(&conn.state, State::Flushing(closing) | State::Lingering(closing) if counts(closing.closed_at()))
                 && !conn.progress().is_delivered
         })
     }

@@ -19,6 +19,8 @@ use machine::Instant;
 #[derive(Default)]
 pub(crate) struct CoreLifecycle {
     phase: Phase,
+    /// When the termination signal arrived, if the service delays its shutdown.
+    terminated_at: Option<Instant>,
     work: Work,
     exit: Exit,
     pub(crate) exported_state: Option<Vec<u8>>,

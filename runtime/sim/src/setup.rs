@@ -25,6 +25,8 @@ pub struct Setup<C> {
     pub lies: BrokenGuarantees,
     /// How much virtual time `run_until` waits before it fails the test.
     pub patience: Duration,
+    /// How long a graceful shutdown may take.
+    pub shutdown_timeout: Duration,
     /// Whether each core recovers the logs of all cores of its node at startup. A core replays its own log last.
     pub all_logs: bool,
 }
@@ -42,14 +44,26 @@ impl<C> Setup<C> {
             checks: Checks::default(),
             lies: BrokenGuarantees::none(),
             patience: Duration::from_secs(60),
+            shutdown_timeout: Duration::from_secs(10),
             all_logs: false,
         }
     }
 
     /// Replaces the service configuration, which may change its type.
     pub(crate) fn with_config<D>(self, config: D) -> Setup<D> {
-        let Self { nodes, cores, config: _, limits, faults, checks, lies, patience, all_logs } = self;
-        Setup { nodes, cores, config, limits, faults, checks, lies, patience, all_logs }
+        let Self {
+            nodes,
+            cores,
+            config: _,
+            limits,
+            faults,
+            checks,
+            lies,
+            patience,
+            shutdown_timeout,
+            all_logs,
+        } = self;
+        Setup { nodes, cores, config, limits, faults, checks, lies, patience, shutdown_timeout, all_logs }
     }
 
     /// Sets the number of nodes.

@@ -16,7 +16,7 @@ pub use handling::{FastCgi, Files, FixedResponse, Handling, InnerRoute, RequestB
 pub use health::{HealthCheck, HealthConfig};
 pub use host::{Host, Output, OutputLine, OutputQuery, Run};
 pub use inspector::Inspector;
-pub use lifecycle::{LAST_DRAIN, Lifecycle};
+pub use lifecycle::Lifecycle;
 pub(crate) use lifecycle::{Role, Words};
 pub use ports::{AdminConfig, ClientIpFrom, ForwardedHeaders, TrafficConfig};
 pub use replicas::{Docker, Driver, ReplicaConfig, parse_address};
@@ -31,6 +31,7 @@ use crate::rules::Rules;
 use machine::Address;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::Duration;
 use web::files::FileStore;
 use wire::http;
 
@@ -117,6 +118,13 @@ impl Config {
             is_held: false,
             is_incomplete: false,
         }
+    }
+
+    /// Returns the longest value of a timeout, among this configuration and its applications.
+    #[must_use]
+    pub fn longest(&self, timeout: fn(&Timeouts) -> Duration) -> Duration {
+        let apps = self.applications.as_deref().unwrap_or_default();
+        apps.iter().map(|app| timeout(&app.config.timeouts)).fold(timeout(&self.timeouts), Duration::max)
     }
 
     /// Whether the application with this route can serve without replicas.

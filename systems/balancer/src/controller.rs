@@ -21,6 +21,7 @@ mod problem_list;
 mod processes;
 mod reloads;
 mod wind_down;
+mod workers;
 
 pub(crate) use applications::{App, Refusal};
 pub(crate) use inspections::Waiter;
@@ -166,7 +167,7 @@ impl Controller {
     }
 
     pub(crate) fn on_termination_signal(&mut self, now: Instant) {
-        let drain = self.config.timeouts.drain;
+        let drain = self.config.longest(|timeouts| timeouts.drain);
         self.wind_down.get_or_insert_with(|| WindDown::new(None, drain, self.config.logs.inform, now));
     }
 

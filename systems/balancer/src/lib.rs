@@ -82,8 +82,8 @@ pub use balancing::{Algorithm, ChoiceReason, FULL_WEIGHT, Key, KeyOwners, Load, 
 pub use config::{
     AdminConfig, Application, BalancingConfig, ClientIpFrom, Config, Docker, Driver, FastCgi, Files,
     FixedResponse, ForwardedHeaders, Handling, HealthCheck, HealthConfig, History, Host, InnerRoute,
-    Inspector, KeyFrom, LAST_DRAIN, Lifecycle, Output, OutputLine, OutputQuery, REMOVES_ALL_SITES,
-    ReplicaConfig, RequestBuffering, Rewrite, Run, Timeouts, TrafficConfig, parse_address,
+    Inspector, KeyFrom, Lifecycle, Output, OutputLine, OutputQuery, REMOVES_ALL_SITES, ReplicaConfig,
+    RequestBuffering, Rewrite, Run, Timeouts, TrafficConfig, parse_address,
 };
 pub use control::replica_names::is_hostname;
 pub use control::{

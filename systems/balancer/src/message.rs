@@ -18,12 +18,12 @@ pub enum Message {
     /// From core 0 to all cores: a change to a replica. `number` counts the changes in the replica's pool (see `PoolChange`), from 0.
     ReplicaChanged { pool: u32, number: u64, index: u16, id: u32, change: ReplicaChange },
     /// From core 0 to all cores, in order with the changes: a step in the stop of a replica.
-    ReplicaLeaving { pool: u32, index: u16, leaving: Leaving },
+    ReplicaLeaving { pool: u32, index: u16, step: LeavingStep },
     /// From core 0 to all cores, in order with the changes to replicas.
     PoolChanged { pool: u32, change: PoolChange },
     /// To all cores: the working directories of the versions of a pool's application, newest first.
     Directories { pool: u32, serving: Vec<String>, previous: Vec<String> },
-    /// To core 0: the sending core has no more requests in flight to a draining replica.
+    /// To core 0: the sending core has no more requests for which a draining replica must wait.
     ReplicaIdle { pool: u32, index: u16, id: u32 },
     /// To core 0: the replica has reached the limit of consecutive failures.
     ReplicaFailing { pool: u32, index: u16, id: u32 },
@@ -82,25 +82,20 @@ pub(crate) fn broadcast<T: Clone + Send + 'static>(value: &T, cx: &mut impl Cont
 
 /// A step in the stop of a replica.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leaving {
-    pub(crate) step: LeavingStep,
-    /// The timeout that is reported for the requests that this step interrupts.
-    pub(crate) timeout: Timeout,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeavingStep {
+pub enum LeavingStep {
     /// Follows a [`ReplicaChange::Drain`] if the replica will be stopped, and is not merely unhealthy.
-    DrainingSince(Instant),
+    Draining(Drain),
     /// Precedes a [`ReplicaChange::Leave`] if the balancer stops the replica, and so interrupts its remaining requests.
     Stopping,
 }
 
-/// The timeout that has interrupted a request.
+/// A stop that waits for open requests.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Timeout {
-    Drain,
-    WebSocketDrain,
+pub struct Drain {
+    /// When the stop began.
+    pub(crate) since: Instant,
+    /// Whether new requests are refused or queued until the stop has ended.
+    pub(crate) keeps_visitors_out: bool,
 }
 
 /// A parcel that asks every core whether it has requests that a stop must wait for.
@@ -110,7 +105,7 @@ pub(crate) struct Survey {
     pub(crate) app: Option<Box<str>>,
     /// When the stop began.
     pub(crate) since: Instant,
-    /// Later requests do not count.
+    /// Later requests count only if they are WebSockets or event streams.
     pub(crate) begun_by: Instant,
 }
 
@@ -131,8 +126,6 @@ pub enum PoolChange {
     /// Whether any replica is serving or expected to serve soon. If so, requests wait for a replica instead of failing. Until
     /// the first such message arrives, a core assumes that a replica is expected.
     Expect { is_expected: bool },
-    /// The pool is draining, and the timeout for its WebSockets has expired.
-    CloseTunnels,
     /// The pool's last replica has left, and its id may be reused.
     Close,
 }

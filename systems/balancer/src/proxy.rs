@@ -25,6 +25,7 @@ mod compressing;
 mod control_requests;
 mod delivery;
 mod downloads;
+mod drain;
 mod entity_tags;
 mod error_responses;
 mod failure_log;
@@ -60,11 +61,10 @@ mod upstream;
 mod visitor;
 
 use crate::access_log::AccessLog;
-use crate::balancing::ReplicaView;
 use crate::compression::LongResponses;
-use crate::config::Config;
+use crate::config::{Config, Timeouts};
 use crate::connection_table::ConnectionTable;
-use crate::message::{ArchivedPoolChange, Context, Leaving, LeavingStep, Survey, Timeout};
+use crate::message::{ArchivedPoolChange, Context, Drain, LeavingStep, Survey};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::shortage::Starved;
@@ -78,8 +78,10 @@ use cached_files::CachedFiles;
 pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
+use drain::Shutdown;
 use error_responses::DateCache;
 use forward_auth::Approvals;
+use interruptions::Timeout;
 use logins::PasswordChecks;
 use machine::{ConnId, Instant, Metrics, Rng, Seed, ShardInfo};
 pub(crate) use place::Place;
@@ -87,14 +89,9 @@ pub(crate) use plan::PROXY_WORK;
 use plan::{Jobs, SpoolDisk};
 use private_upstreams::PrivateUpstreams;
 use rate_limiter::RateLimiter;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::time::Duration;
 use upstream::Upstream;
-
-/// How long an idle client connection stays open for one more request after a new process has taken over in a hot
-/// upgrade.
-const LINGER: Duration = Duration::from_secs(1);
 
 /// An application's position in this core's table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,12 +151,12 @@ pub(crate) struct Proxy {
     /// A buffer for writing heads before they are sent.
     scratch: Vec<u8>,
     pub(crate) received: Vec<ReceivedRequest>,
-    /// Draining replicas to which this core has no more requests in flight.
+    /// Draining replicas that need not wait for any request of this core.
     pub(crate) idle: Vec<(PoolId, ReplicaInstance)>,
     /// Replicas to which requests failed too often.
     pub(crate) failing: Vec<(PoolId, ReplicaInstance)>,
-    /// When the ports were closed.
-    shutdown: Option<Instant>,
+    /// Set once the ports are closed.
+    shutdown: Option<Shutdown>,
 }
 
 impl Proxy {
@@ -257,61 +254,78 @@ impl Proxy {
     }
 
     /// Begins the shutdown: each connection closes after its current request.
-    ///
-    /// After a hot upgrade, an idle connection stays open for [`LINGER`] to accept one last request. If the connection
-    /// were closed immediately, a request that the client is just sending could be lost. Closing after a response is
-    /// safe, because the response announces the close to the client.
-    pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
-        self.shutdown = Some(cx.now());
-        self.close_leaving_tunnels(cx);
+    pub(crate) fn shut_down(&mut self, drain: Drain, cx: &mut impl Context) {
+        self.shutdown = Some(Shutdown::new(drain));
         for ticket in self.rate_limiter.isolate() {
             self.on_token_response(ticket, 0, cx);
         }
         for conn in self.clients_where(|_, client| client.phase == Phase::Idle && !client.reader.has_begun())
         {
-            if has_successor {
-                self.set_deadline(conn, cx.now() + LINGER, cx);
-            } else {
-                self.close_client(conn, cx);
+            let Some((shutdown, client)) = self.shutdown.as_ref().zip(self.clients.get(conn)) else {
+                continue;
+            };
+            match shutdown.idle_time(client, &self.config.timeouts) {
+                Some(span) => self.set_deadline(conn, cx.now() + span, cx),
+                // After an orderly close, the runtime would wait for a response whose time is over.
+                None if client.has_open_request(conn, cx)
+                    && !drain.awaits(client, self.timeouts_of(client), cx.now()) => {}
+                None => self.close_client(conn, cx),
             }
         }
     }
 
-    /// Ends all client connections. It is called when the drain timeout of a shutdown expires. A request whose response has not
-    /// begun gets status 503. `limit` is the time that the clients have had.
-    pub(crate) fn disconnect_clients(&mut self, limit: Duration, cx: &mut impl Context) {
-        self.close_leaving_tunnels(cx);
-        let is_replaced =
-            self.apps.configured().map(|app| &app.config).any(|config| {
-                config.timeouts.websocket_drain == Some(limit) && limit != config.timeouts.drain
-            });
-        let timeout = if is_replaced { Timeout::WebSocketDrain } else { Timeout::Drain };
-        if cx.is_delivering(cx.now()) {
-            timeout.report("", 1, cx);
+    /// Ends all client connections once the shutdown need not wait for any of them, or if it `is_overdue`. A request whose response has
+    /// not begun gets status 503.
+    pub(crate) fn continue_shutdown(&mut self, is_overdue: bool, cx: &mut impl Context) {
+        let since = self.shutdown.as_ref().map(|shutdown| shutdown.drain.since);
+        self.close_overdue_streams(|_, _| since, cx);
+        let Some(shutdown) = &mut self.shutdown else { return };
+        shutdown.report_unread(self.config.longest(|timeouts| timeouts.drain), is_overdue, cx);
+        if !is_overdue && shutdown.awaits_any(&self.clients, &self.apps, cx) {
+            return;
         }
         let open = self.clients_where(|conn, client| client.has_open_request(conn, cx));
-        self.report_interruptions(&open, timeout, cx);
+        self.report_interruptions(&open, Timeout::Drain, cx);
         for conn in self.clients_where(|_, _| true) {
             match self.clients.get(conn).map(|client| client.phase) {
                 Some(
                     Phase::Preparing | Phase::Buffering | Phase::Gathering | Phase::Queued | Phase::Sent,
                 ) => self.reject(conn, 503, "The balancer is shutting down", cx),
-                // An orderly close would wait for a client that does not read.
-                _ if !cx.progress(conn).is_delivered => self.abort_client(conn, cx),
-                Some(Phase::Responding) => self.cut_response(conn, cx),
-                _ => self.close_client(conn, cx),
+                _ => self.interrupt(conn, cx),
             }
         }
     }
 
-    /// Returns whether this core has requests that a stop must wait for.
+    fn interrupt(&mut self, conn: ConnId, cx: &mut impl Context) {
+        match self.clients.get(conn) {
+            // An orderly close would wait for a client that does not read.
+            Some(client) if client.output.is_behind() || !cx.progress(conn).is_delivered => {
+                self.abort_client(conn, cx)
+            }
+            Some(client) if matches!(client.phase, Phase::Responding | Phase::Tunnel) => {
+                self.cut_response(conn, cx)
+            }
+            _ => self.close_client(conn, cx),
+        }
+    }
+
+    /// Returns whether this core has requests for which a stop should keep serving.
     pub(crate) fn on_survey(&mut self, survey: &Survey, cx: &mut impl Context) -> bool {
         let app = survey.app.as_deref().map(|name| self.apps.find(name));
         // The other requests of an application can wait for its next version.
         let is_affected =
             |client: &Client| app.is_none_or(|app| app == Some(client.app) && client.upstream.is_some());
-        self.close_overdue_tunnels(|_, client| is_affected(client).then_some(survey.since), cx);
-        let is_awaited = |client: &Client| is_affected(client) && client.received_at <= survey.begun_by;
+        // Without a timeout of their own, streams stay open for as long as the workers keep the replicas serving.
+        let has_timeout = |proxy: &Self, client: &Client| proxy.timeouts_of(client).websocket_drain.is_some();
+        let since = |proxy: &Self, client: &Client| {
+            (is_affected(client) && has_timeout(proxy, client)).then_some(survey.since)
+        };
+        self.close_overdue_streams(since, cx);
+        let is_awaited = |client: &Client| {
+            is_affected(client)
+                && (client.received_at <= survey.begun_by || client.has_stream())
+                && cx.now() < survey.since + self.timeouts_of(client).drain
+        };
         self.clients.iter().any(|(conn, client)| is_awaited(client) && client.has_open_request(conn, cx))
             || (app.is_none() && cx.is_delivering(survey.begun_by))
     }
@@ -320,53 +334,59 @@ impl Proxy {
         &mut self,
         pool: PoolId,
         index: ReplicaIndex,
-        Leaving { step, timeout }: Leaving,
+        step: LeavingStep,
         cx: &mut impl Context,
     ) {
         let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
         match step {
-            LeavingStep::DrainingSince(since) => replica.leaving_since = Some(since),
+            LeavingStep::Draining(drain) => replica.drain = Some(drain),
             LeavingStep::Stopping if replica.sent == 0 => {}
             LeavingStep::Stopping => {
                 replica.is_stopped = true;
-                self.close_leaving_tunnels(cx);
+                self.close_overdue_streams(|proxy, client| Some(proxy.drain_of(client)?.since), cx);
                 let open = self.clients_where(|_, client| self.replica_of(client) == Some((pool, index)));
-                self.report_interruptions(&open, timeout, cx);
+                self.report_interruptions(&open, Timeout::Drain, cx);
             }
         }
     }
 
-    /// Applies `websocket-drain-timeout` to draining replicas, and to the end of a shutdown.
-    fn close_leaving_tunnels(&mut self, cx: &mut impl Context) {
-        let shutdown = self.shutdown;
-        let is_leaving = |replica: &ReplicaView| replica.leaving_since.is_some();
-        if shutdown.is_some() || self.pools.iter().any(|pool| pool.view.replicas().any(is_leaving)) {
-            let since = |proxy: &Self, client: &Client| {
-                let (pool, index) = proxy.replica_of(client)?;
-                proxy.pools[pool].view.replica(index)?.leaving_since.into_iter().chain(shutdown).min()
-            };
-            self.close_overdue_tunnels(since, cx);
+    /// Applies the timeouts to the requests of the replicas that are to be stopped, and reports the replicas that need not wait any longer.
+    fn check_leaving_replicas(&mut self, cx: &mut impl Context) {
+        let mut leaving = Vec::new();
+        for (id, pool) in self.pools.iter_mut() {
+            let busy = pool.view.replicas().filter(|replica| replica.drain.is_some() && replica.sent > 0);
+            leaving.extend(busy.map(|replica| (id, replica.instance)));
         }
+        if leaving.is_empty() {
+            return;
+        }
+        self.close_overdue_streams(|proxy, client| Some(proxy.drain_of(client)?.since), cx);
+        let is_awaited = |client: &&Client| {
+            self.drain_of(client)
+                .is_some_and(|drain| drain.awaits(client, self.timeouts_of(client), cx.now()))
+        };
+        let awaited = self.clients.iter().map(|(_, client)| client).filter(is_awaited);
+        let needed: BTreeSet<_> = awaited.filter_map(|client| self.replica_of(client)).collect();
+        leaving.retain(|(pool, instance)| !needed.contains(&(*pool, instance.index)));
+        self.idle.append(&mut leaving);
     }
 
-    /// Closes the tunnels whose `websocket-drain-timeout` has expired. `since` returns when the stop of a tunnel began, if it has.
-    fn close_overdue_tunnels(
+    /// Closes the WebSockets and event streams whose time is over. `since` returns when the stop of a stream began, if it has.
+    fn close_overdue_streams(
         &mut self,
         since: impl Fn(&Self, &Client) -> Option<Instant>,
         cx: &mut impl Context,
     ) {
-        let deadline = |client: &Client| {
-            Some(since(self, client)? + self.apps[client.app].config.timeouts.websocket_drain?)
-        };
-        let overdue = self.clients_where(|_, client| {
-            client.phase == Phase::Tunnel && deadline(client).is_some_and(|at| at <= cx.now())
-        });
-        self.close_tunnels(overdue, cx);
-    }
-
-    fn close_tunnels(&mut self, conns: Vec<ConnId>, cx: &mut impl Context) {
-        self.report_interruptions(&conns, Timeout::WebSocketDrain, cx);
-        conns.into_iter().for_each(|conn| self.cut_response(conn, cx));
+        for timeout in [Timeout::Drain, Timeout::WebSocketDrain] {
+            let overdue = self.clients_where(|_, client| {
+                let timeouts = self.timeouts_of(client);
+                client.has_stream()
+                    && timeouts.websocket_drain.is_some() == (timeout == Timeout::WebSocketDrain)
+                    && since(self, client).is_some_and(|since| since + timeouts.stream_drain() <= cx.now())
+            });
+            self.report_interruptions(&overdue, timeout, cx);
+            overdue.into_iter().for_each(|conn| self.interrupt(conn, cx));
+        }
     }
 
     fn report_interruptions(&mut self, conns: &[ConnId], timeout: Timeout, cx: &mut impl Context) {
@@ -395,6 +415,16 @@ impl Proxy {
         self.upstreams.get(client.upstream?).map(|upstream| (upstream.pool, upstream.replica.index))
     }
 
+    /// Returns the stop of the replica that has a client's request.
+    fn drain_of(&self, client: &Client) -> Option<Drain> {
+        let (pool, index) = self.replica_of(client)?;
+        self.pools[pool].view.replica(index)?.drain
+    }
+
+    fn timeouts_of(&self, client: &Client) -> &Timeouts {
+        &self.apps[client.app].config.timeouts
+    }
+
     /// Returns the settings of the application or the route to which a client's current request belongs.
     fn config_of(&self, conn: ConnId) -> &Config {
         match self.clients.get(conn) {
@@ -405,10 +435,6 @@ impl Proxy {
 
     pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {
         self.pools.change(id, change, &mut self.apps);
-        if matches!(change, ArchivedPoolChange::CloseTunnels) {
-            let tunnels = self.clients_where(|_, client| client.pool == id && client.phase == Phase::Tunnel);
-            self.close_tunnels(tunnels, cx);
-        }
         self.place_unplaced(cx);
     }
 }

@@ -346,11 +346,7 @@ impl ReplicaRegistry {
             };
             check.into_iter().chain(deadline).min()
         });
-        of_replicas
-            .chain(self.next_lookup())
-            .chain(self.rollout.begins_at)
-            .chain(self.rollout.predecessor_ends_at)
-            .min()
+        of_replicas.chain(self.next_lookup()).chain(self.rollout.begins_at).min()
     }
 
     /// Returns how many more replicas may start now. There is no limit for static replicas, which are external servers and use no local

@@ -6,11 +6,11 @@
 
 use crate::admin::AdminPort;
 use crate::balancing::{CoreView, Rotation, SharedPool, Waiter};
-use crate::config::{Config, LAST_DRAIN, Timeouts};
+use crate::config::Config;
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{
-    ArchivedMessage, ArchivedReplicaChange, Context, Message, Survey, SurveyResult, owned, share,
+    ArchivedMessage, ArchivedReplicaChange, Context, Drain, Message, Survey, SurveyResult, owned, share,
 };
 use crate::problems::Problem;
 use crate::proxy::{
@@ -40,6 +40,8 @@ const SLOW_START_INTERVAL: Duration = Duration::from_millis(20);
 const UNPLACED_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest time that an access log line stays buffered.
 const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval at which a shutdown checks whether it must still wait for its clients.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(250);
 /// This much time at the end of a shutdown is reserved for stopping the replicas. When only this much is left, the balancer
 /// stops waiting for its clients, even if the drain timeout has not expired.
 const STOP_TIME: Duration = Duration::from_secs(1);
@@ -59,8 +61,9 @@ pub struct Balancer {
     slow_pools: BTreeSet<PoolId>,
     /// This core's state has been exported to a new process.
     has_exported: bool,
-    has_termination_signal: bool,
-    /// When [`Timer::DrainOver`] is due. This is `None` until the ports have been closed.
+    /// When SIGTERM or SIGINT arrived.
+    terminated_at: Option<Instant>,
+    /// When the shutdown stops waiting for clients at the latest. This is `None` until the ports have been closed.
     drain_ends_at: Option<Instant>,
     /// This core has sent `ClientsGone` to core 0.
     has_reported: bool,
@@ -82,7 +85,7 @@ impl Service for Balancer {
             is_controller_changed: false,
             slow_pools: BTreeSet::new(),
             has_exported: false,
-            has_termination_signal: false,
+            terminated_at: None,
             drain_ends_at: None,
             has_reported: false,
             is_complete: false,
@@ -195,8 +198,8 @@ impl Service for Balancer {
                 self.proxy.changes += 1;
                 self.apply_change(pool, ReplicaInstance::new(index.to_native(), id.to_native()), change, cx);
             }
-            ArchivedMessage::ReplicaLeaving { pool, index, leaving } => {
-                self.proxy.on_leaving(PoolId(pool.into()), ReplicaIndex(index.into()), owned(leaving), cx);
+            ArchivedMessage::ReplicaLeaving { pool, index, step } => {
+                self.proxy.on_leaving(PoolId(pool.into()), ReplicaIndex(index.into()), owned(step), cx);
             }
             ArchivedMessage::Directories { pool, serving, previous } => {
                 let app = self.proxy.pools[PoolId(pool.to_native())].app;
@@ -282,14 +285,7 @@ impl Service for Balancer {
             Some(Timer::Shortage) => self.proxy.reclaim_descriptors(cx),
             Some(Timer::Starved) => self.proxy.retry_starved(cx),
             Some(Timer::AccessLog) => self.proxy.access_log.flush(),
-            Some(Timer::DrainOver) => {
-                if let Some(limit) = self.drain_timeout() {
-                    self.proxy.disconnect_clients(limit, cx);
-                }
-                if let Some(controller) = self.controller_mut() {
-                    controller.stop_all(cx.now());
-                }
-            }
+            Some(Timer::Drain) => self.continue_drain(cx),
             None if self.proxy.approvals.on_timer(timer, cx) => {}
             None => self.proxy.on_timer(ConnId::from_bits(timer.0), cx),
         }
@@ -355,9 +351,9 @@ impl Service for Balancer {
     }
 
     fn on_termination_signal(&mut self, cx: &mut impl Context) {
-        self.has_termination_signal = true;
+        self.terminated_at = Some(cx.now());
         if let Some(latest) = self.drain_ends_at {
-            self.schedule_drain_end(latest, cx);
+            self.limit_drain(latest, cx);
         } else if let Some(controller) = self.controller_mut() {
             controller.on_termination_signal(cx.now());
         }
@@ -368,12 +364,13 @@ impl Service for Balancer {
         if let Some(certificates) = &self.proxy.config.https.source {
             certificates.stop();
         }
-        self.proxy.shut_down(self.has_exported, cx);
+        let since = self.terminated_at.unwrap_or(cx.now());
+        self.proxy.shut_down(Drain { since, keeps_visitors_out: !self.has_exported }, cx);
         if let Some(controller) = self.controller_mut() {
             controller.shut_down(cx);
         }
         let span = by.since(cx.now());
-        self.schedule_drain_end(cx.now() + span.saturating_sub(STOP_TIME.min(span / 2)), cx);
+        self.limit_drain(cx.now() + span.saturating_sub(STOP_TIME.min(span / 2)), cx);
         self.after_event(cx);
     }
 
@@ -536,21 +533,24 @@ impl Balancer {
         self.controller_mut().expect("core 0 gets the problems").report_lost_work(problem, now);
     }
 
-    /// Returns how long clients may take to finish once the ports are closed. Without a limit, they keep their connections until the
-    /// process exits.
-    fn drain_timeout(&self) -> Option<Duration> {
-        let Timeouts { drain, upgrade_drain, .. } = self.proxy.config.timeouts;
-        match (self.has_exported, self.has_termination_signal) {
-            (false, false) => Some(drain),
-            (false, true) => Some(drain.min(LAST_DRAIN)),
-            (true, false) => upgrade_drain,
-            (true, true) => Some(drain.min(upgrade_drain?)),
+    /// Sets the latest end of the wait for clients. No request arrives any more, so one drain timeout is enough for all of them. After a
+    /// hot upgrade, only a signal imposes that limit.
+    fn limit_drain(&mut self, mut latest: Instant, cx: &mut impl Context) {
+        if !self.has_exported || self.terminated_at.is_some() {
+            latest = latest.min(cx.now() + self.proxy.config.longest(|timeouts| timeouts.drain));
         }
+        self.drain_ends_at = Some(latest);
+        self.continue_drain(cx);
     }
 
-    fn schedule_drain_end(&mut self, latest: Instant, cx: &mut impl Context) {
-        self.drain_ends_at = Some(self.drain_timeout().map_or(latest, |drain| latest.min(cx.now() + drain)));
-        cx.set_timer_at(Timer::DrainOver.id(), self.drain_ends_at);
+    fn continue_drain(&mut self, cx: &mut impl Context) {
+        let Some(ends_at) = self.drain_ends_at else { return };
+        let is_overdue = ends_at <= cx.now();
+        self.proxy.continue_shutdown(is_overdue, cx);
+        cx.set_timer_at(Timer::Drain.id(), (!is_overdue).then(|| ends_at.min(cx.now() + DRAIN_INTERVAL)));
+        if is_overdue && let Some(controller) = self.controller_mut() {
+            controller.stop_all(cx.now());
+        }
     }
 
     fn continue_slow_starts(&mut self, cx: &mut impl Context) {

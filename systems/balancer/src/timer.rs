@@ -13,8 +13,8 @@ pub(crate) enum Timer {
     Cleanup,
     /// Increases the share of new replicas.
     SlowStart,
-    /// Ends the wait for clients during a shutdown.
-    DrainOver,
+    /// Checks whether a shutdown must still wait for clients.
+    Drain,
     /// Looks for replicas for the requests that have none.
     Unplaced,
     /// Flushes the access log.
@@ -34,7 +34,7 @@ impl Timer {
         Self::Controller,
         Self::Cleanup,
         Self::SlowStart,
-        Self::DrainOver,
+        Self::Drain,
         Self::Unplaced,
         Self::AccessLog,
         Self::RequestCheck,

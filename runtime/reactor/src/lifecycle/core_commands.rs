@@ -37,7 +37,8 @@ impl<S: Service> Core<S> {
         }
         if let Phase::StoppingAccept(wait_until) = lifecycle.phase
             && self.cx.listeners.accepting == 0
-            && (wait_until <= self.cx.now.at || !self.cx.connections.has_new_tls_client())
+            && (wait_until <= self.cx.now.at
+                || !self.cx.connections.has_new_tls_client(self.cx.listeners.has_successor()))
         {
             lifecycle.phase = Phase::NotAccepting;
             let _ = self.reports.send(CoreReport::NotAccepting);
@@ -86,6 +87,7 @@ impl<S: Service> Core<S> {
                 cx.add_collected(number, core, metrics);
             }
             CoreCommand::TerminationSignal => {
+                cx.lifecycle.terminated_at = Some(cx.now.at);
                 deliver(service, cx, Event::Order, |service, cx| service.on_termination_signal(cx));
                 self.end_wait_for_tls_clients();
             }

@@ -8,7 +8,7 @@ use super::{Exit, Phase};
 use crate::context::CoreContext;
 use crate::timers::{RuntimeTimer, clock};
 use crate::turn::Core;
-use machine::Service;
+use machine::{Instant, Service};
 use std::time::Duration;
 
 /// During a shutdown, the core checks repeatedly whether all output has been delivered. The checks are at least this
@@ -33,7 +33,12 @@ impl<M> CoreContext<M> {
         if self.now.at < shutdown.check_at {
             return false;
         }
-        if !self.connections.has_undelivered(self.now.at) {
+        // If the service has delayed the shutdown, the connections that it had closed by then have already used a part of their time.
+        let timeout = shutdown.by.since(shutdown.began_at);
+        let has_time = |closed_at: Instant| {
+            self.lifecycle.terminated_at.is_none_or(|at| self.now.at < at.max(closed_at) + timeout)
+        };
+        if !self.connections.has_undelivered(has_time) {
             return true;
         }
         let pause = self.now.at.since(shutdown.began_at) / CHECK_DIVISOR;

@@ -331,9 +331,9 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Starts a graceful shutdown of every core of a node, with a deadline of ten seconds.
+    /// Starts a graceful shutdown of every core of a node, with the setup's `shutdown_timeout`.
     pub fn drain(&mut self, node: NodeId) {
-        self.drain_within(node, Duration::from_secs(10));
+        self.drain_within(node, self.setup.shutdown_timeout);
     }
 
     /// Starts a graceful shutdown of every core of a node. After `span`, the node no longer waits for its clients.

@@ -47,9 +47,6 @@ const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
 /// checks is hung rather than busy.
 const DEMO_RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// The extra time that a shutdown may take after the stop timeout, to send SIGKILL and to remove containers.
-const KILL_TIME: Duration = Duration::from_secs(2);
-
 /// The defaults of `--start-timeout`: first for a demo replica, then for a user's application, which may take longer to load.
 const START_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
@@ -276,37 +273,12 @@ impl Serve {
             drain: stop_times.requests,
             unhealthy_drain: stop_times.unhealthy,
             websocket_drain: timeouts.websocket_drain_timeout,
-            upgrade_drain: self.upgrade_drain(),
             slow_start: timeouts.slow_start,
         }
     }
 
     pub(super) fn stop_times(&self) -> StopTimes {
         StopTimes::new(self.common.drain_timeout, self.timeouts.stop_timeout)
-    }
-
-    /// How long clients may keep their connections after an upgrade.
-    pub(super) fn websocket_drain(&self) -> Duration {
-        self.timeouts.websocket_drain_timeout.unwrap_or(self.stop_times().requests)
-    }
-
-    fn upgrade_drain(&self) -> Option<Duration> {
-        self.of_each_application().map(Self::websocket_drain).max()
-    }
-
-    /// The longest time from a hot upgrade to the exit of the old process, which must report the requests that it interrupts.
-    pub(super) fn upgrade_timeout(&self) -> Option<Duration> {
-        self.upgrade_drain().map(|drain| drain + KILL_TIME)
-    }
-
-    /// The longest time from the closing of the ports to the exit: the last requests finish, and then the replicas are stopped.
-    pub(super) fn shutdown_timeout(&self) -> Duration {
-        let drain = self.stop_times().requests.min(balancer::LAST_DRAIN);
-        let stop = self.of_each_application().map(|args| args.stop_times().replicas);
-        match self.driver_name() {
-            Ok(DriverName::Static) if self.sections.is_none() => drain + KILL_TIME,
-            _ => drain + stop.fold(self.stop_times().replicas, Duration::max) + KILL_TIME,
-        }
     }
 
     /// A user's application runs once by default, because it may have timers, or sessions in its memory.

@@ -159,11 +159,13 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     if let Some(protocol) = proxy_protocol {
         secure.into_iter().chain([traffic]).for_each(|at| plan.listen.set_preamble(at, protocol.clone()));
     }
-    plan.shutdown_timeout = args.shutdown_timeout();
+    plan.shutdown_timeout = stop_times::shutdown_timeout(&plan.config);
+    plan.reloaded_shutdown_timeout = Some(stop_times::shutdown_timeout);
     // The proxy sends a body on straight from the receive buffer, so each buffer costs one system call.
     (plan.limits.buffers, plan.limits.buffer_bytes) = (128, 128 << 10);
     plan.handover = handover;
-    plan.upgrade_timeout = args.upgrade_timeout();
+    // The old process runs for as long as one of its transfers advances.
+    plan.upgrade_timeout = Some(option_values::NEVER);
     plan.hot_upgrade = true;
     plan.reload = Some(Box::new(move || reloader.reload()));
     plan.supervisor = Some(supervisor);

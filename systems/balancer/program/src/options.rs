@@ -281,8 +281,8 @@ pub(super) struct ReplicaOptions {
     /// Port that a replica listens on inside its container
     #[arg(long, env = "RINGWISE_DOCKER_PORT", default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) docker_port: u16,
-    /// Signal that stops a replica
-    #[arg(long, env = "RINGWISE_STOP_SIGNAL", default_value = "INT", value_parser = signal)]
+    /// Signal that stops a replica or a worker
+    #[arg(long, env = "RINGWISE_STOP_SIGNAL", default_value = "TERM", value_parser = signal)]
     pub(super) stop_signal: Signal,
 }
 
@@ -358,9 +358,8 @@ pub(super) struct TimeoutOptions {
     /// Period during which a new replica's load limit (--load-factor) grows from a tenth to its full value; 0 for none
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
-    /// How long WebSockets may stay open when their replica or the balancer stops, as in a deploy or after SIGTERM; 0 closes
-    /// them immediately. Among these stops, only a deploy waits for longer than --drain-timeout. After a hot upgrade (SIGUSR2), this
-    /// is the limit for all connections of the old process [default: same as --drain-timeout]
+    /// How long WebSockets and event streams may stay open in a deploy, a hot upgrade or another stop; 0 closes them immediately. A
+    /// shutdown or a stop-first deploy does not wait for them for longer than --drain-timeout [default: same as --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }

@@ -225,7 +225,7 @@ impl Serve {
         let tls_ports = [first, self].map(Self::tls_port);
         let cores = [old.cores(), new.cores()];
         let engines = [&first.replica.engine, &self.replica.engine];
-        let (images, drains) = ([first, self].map(Self::image), [first, self].map(Self::websocket_drain));
+        let images = [first, self].map(Self::image);
         let commands =
             [first, self].map(|each| each.replica.replica_command.as_deref().unwrap_or("balancer replica"));
         let ports =
@@ -234,7 +234,7 @@ impl Serve {
         // needs a restart. The other drivers can change it at any time.
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
-        let values: [(&str, &dyn Debug, &dyn Debug); 24] = [
+        let values: [(&str, &dyn Debug, &dyn Debug); 23] = [
             ("listen", &old.addresses(), &new.addresses()),
             ("port", or_none(&plain_ports[0]), or_none(&plain_ports[1])),
             ("tls-port", or_none(&tls_ports[0]), or_none(&tls_ports[1])),
@@ -250,7 +250,6 @@ impl Serve {
             ("spin-us", &old.spin_us, &new.spin_us),
             ("log-level", &old.log_level, &new.log_level),
             ("log-format", &old.log_format, &new.log_format),
-            ("websocket-drain-timeout", &drains[0], &drains[1]),
             ("driver", &drivers[0], &drivers[1]),
             ("replica-command", &commands[0], &commands[1]),
             ("replica-directory", &first.replica.replica_directory, &self.replica.replica_directory),
@@ -271,14 +270,6 @@ impl Serve {
                 if name == "replica-command" { ("the same", "the new command") } else { (&*was, &*is) };
             format!("{name} stays {was}; changing it to {is} requires a restart or SIGUSR2").into()
         });
-        let limit = first.shutdown_timeout();
-        let shutdown = (drivers[0] == drivers[1] && self.shutdown_timeout() > limit).then(|| {
-            format!(
-                "drain-timeout and stop-timeout now have their new values for each replica, but the end of the balancer's own shutdown \
-                 stays limited to {limit:?} until a restart or SIGUSR2"
-            )
-            .into()
-        });
-        held.chain(shutdown).collect()
+        held.collect()
     }
 }

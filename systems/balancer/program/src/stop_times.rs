@@ -1,6 +1,7 @@
 //! How long requests and processes may take to end.
 
 use super::option_values::NEVER;
+use balancer::Config;
 use clap::Arg;
 use std::time::Duration;
 
@@ -13,6 +14,9 @@ const REPLICAS: Duration = Duration::from_secs(5);
 /// The default for workers equals that of systemd.
 const WORKERS: Duration = Duration::from_secs(90);
 
+/// The extra time that a shutdown may take after the stop timeout, to send SIGKILL and to remove containers.
+const KILL_TIME: Duration = Duration::from_secs(2);
+
 /// The default of `--queue-timeout`.
 pub(super) const QUEUE: Duration = Duration::from_secs(30);
 
@@ -22,9 +26,14 @@ pub(super) fn with_drain_help(arg: Arg) -> Arg {
         return arg;
     }
     arg.help(
-        "How long open requests, streams and WebSockets may take to finish before their replica is stopped, or after SIGTERM \
-         [default: 60s, but 10s after --restart-after]",
+        "How long an open request may take to finish when its replica or the balancer stops. After a hot upgrade, this time starts \
+         again whenever the request advances [default: 60s, but 10s after --restart-after]",
     )
+}
+
+/// Returns the longest time from the closing of the ports to the exit: the last requests finish, and then the replicas are stopped.
+pub(super) fn shutdown_timeout(config: &Config) -> Duration {
+    config.longest(|timeouts| timeouts.drain) + config.longest(|timeouts| timeouts.stop) + KILL_TIME
 }
 
 /// The values of `--drain-timeout` and `--stop-timeout` for each thing that they limit.

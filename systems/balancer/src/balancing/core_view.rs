@@ -136,7 +136,7 @@ impl CoreView {
             tls: server_name.map(Tls::new),
             is_http2,
             rotation: Rotation::In,
-            leaving_since: None,
+            drain: None,
             is_stopped: false,
             shared: self.shared.replica(instance, shard.cores),
             core: shard.core,

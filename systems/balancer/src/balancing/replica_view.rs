@@ -2,6 +2,7 @@
 
 use super::bounded_load::Load;
 use super::shared::{Position, Rank, SharedReplica, Waiter};
+use crate::message::Drain;
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, ConnId, CoreId, Instant, Tls};
 use std::collections::BTreeMap;
@@ -33,8 +34,8 @@ pub struct ReplicaView {
     pub(crate) tls: Option<Tls>,
     pub(crate) is_http2: bool,
     pub(crate) rotation: Rotation,
-    /// When the replica began to drain in order to be stopped.
-    pub(crate) leaving_since: Option<Instant>,
+    /// Set if the replica drains in order to be stopped.
+    pub(crate) drain: Option<Drain>,
     /// Whether the balancer has stopped the replica, and has already reported its remaining requests as interrupted.
     pub(crate) is_stopped: bool,
     pub(crate) shared: Arc<SharedReplica>,

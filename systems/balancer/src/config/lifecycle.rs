@@ -1,11 +1,5 @@
 //! The settings with which the balancer takes the place of an application's systemd units.
 
-use std::time::Duration;
-
-/// The longest time for which a shutdown or a `stop-first` deploy keeps visitors out while requests finish. Together with the default
-/// stop timeout of a replica, it stays below 15 s.
-pub const LAST_DRAIN: Duration = Duration::from_secs(8);
-
 /// A program and its arguments.
 pub(crate) type Words = Vec<Box<str>>;
 

@@ -47,7 +47,7 @@ impl ReplicaConfig {
             count: 3,
             has_default_count: false,
             start_batch: 10,
-            stop_signal: Signal::Interrupt,
+            stop_signal: Signal::Terminate,
             resolve_interval: Duration::from_secs(5),
             directory: None,
             socket_directory: None,

@@ -27,13 +27,22 @@ pub struct Timeouts {
     pub drain: Duration,
     /// Replaces `drain` when a replica is restarted for being unhealthy. Requests to a hung replica are retried only after this time.
     pub unhealthy_drain: Duration,
-    /// How long WebSockets may stay open when their replica stops. The default is `drain`. After a deploy, ordinary requests to the
-    /// old version may run for the longer of the two.
+    /// Replaces `drain` for WebSockets and event streams.
     pub websocket_drain: Option<Duration>,
-    /// How long requests may continue in the old process after a hot upgrade. With `None`, they may run until that process exits.
-    pub upgrade_drain: Option<Duration>,
     /// The time over which a new replica ramps up to its full share.
     pub slow_start: Duration,
+}
+
+impl Timeouts {
+    /// Returns how long WebSockets and event streams may stay open in a stop.
+    pub(crate) fn stream_drain(&self) -> Duration {
+        self.websocket_drain.unwrap_or(self.drain)
+    }
+
+    /// Returns how long a replica may have to wait for its requests and streams.
+    pub(crate) fn replica_drain(&self) -> Duration {
+        self.drain.max(self.stream_drain())
+    }
 }
 
 impl Default for Timeouts {
@@ -52,7 +61,6 @@ impl Default for Timeouts {
             drain: seconds(30),
             unhealthy_drain: seconds(10),
             websocket_drain: None,
-            upgrade_drain: None,
             slow_start: seconds(1),
         }
     }

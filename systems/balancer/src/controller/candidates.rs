@@ -39,9 +39,13 @@ impl Controller {
         if !wind_down.advance(app.pools.iter().map(|id| &*self.pools[id]), cx) {
             return wind_down.next_tick();
         }
+        let since = wind_down.began_at();
         *stage = Stage::Stopping { next: next.clone() };
         app.hold = Some(Hold::Operation);
         self.apply_history(name, cx);
+        for id in self.apps[name].pools.clone() {
+            self.pool_mut(id).into_iter().for_each(|pool| pool.registry.hasten_drains(since, cx.now()));
+        }
         None
     }
 

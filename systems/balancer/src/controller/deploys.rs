@@ -2,7 +2,7 @@
 //! replicas.
 //!
 //! An operation computes the next history. If that history has a version that is not running, the version starts as a
-//! *candidate*, without traffic. The history is saved once the candidate is healthy, and only then does the traffic move. If
+//! *candidate*, without traffic. The history is saved once the candidate and its `workers` are healthy, and only then does the traffic move. If
 //! the balancer is killed at any point, it therefore restarts with either the old version or a new version that was healthy. An
 //! application has at most one operation at a time.
 
@@ -13,7 +13,7 @@ use super::operation::{Operation, Order, Stage};
 use super::reloads::WaitingDeploy;
 use super::{App, Controller, Phase, log};
 use crate::balancing::{Algorithm, hash_ring};
-use crate::config::{Canary, Config, Driver, History, OutputQuery, Scale, Version};
+use crate::config::{Canary, Config, Driver, History, OutputQuery, Role, Scale, Version};
 use crate::control::{Requester, error_body};
 use crate::message::Context;
 use crate::replica_id::PoolId;
@@ -83,6 +83,7 @@ impl Controller {
                     | Stage::Stopping { .. }
                     | Stage::Releasing { .. }
                     | Stage::Starting { .. }
+                    | Stage::ReplacingWorkers { next: Some(_), .. }
             );
             if order != Order::Abort || !can_abort {
                 return Err((409, format!("Another {running} of {name} is in progress")));
@@ -114,9 +115,17 @@ impl Controller {
             since_ms: cx.clocks().wall.millis(),
             ..OutputQuery::default()
         };
-        let mut operation = Operation { order, requester, stage: Stage::Committing, candidate: None, output };
+        let mut operation = Operation {
+            order,
+            requester,
+            stage: Stage::Committing,
+            candidate: None,
+            workers_of: None,
+            output,
+        };
         let save = |history| Save { app: name.into(), history, requester: Some(requester) };
         let mut replacement = None;
+        let mut result = None;
         match order {
             Order::Deploy(_) if is_new && !app.history.has_deploys() => {
                 operation.stage = Stage::Growing;
@@ -128,10 +137,11 @@ impl Controller {
             }
             Order::Rollback if app.history.canary.is_none() => replacement = Some(next),
             Order::RollbackTo(_) | Order::Restart => replacement = Some(next),
-            Order::Rollback | Order::Promote | Order::Abort | Order::Scale(_) => self.save(save(next), cx),
+            Order::Rollback | Order::Promote | Order::Abort | Order::Scale(_) => result = Some(next),
         }
         self.app_mut(name).operation = Some(operation);
         replacement.into_iter().for_each(|next| self.begin_replacing(name, next, cx));
+        result.into_iter().for_each(|next| self.commit(name, next, cx));
         Ok(())
     }
 
@@ -238,9 +248,14 @@ impl Controller {
                         .pools
                         .iter()
                         .copied()
+                        .filter(|id| self.pools[id].config.role == Role::Replicas)
                         .filter(|id| ![operation.candidate, app.canary].contains(&Some(*id)));
                     old.collect::<Vec<_>>().into_iter().for_each(|id| self.retire(id, cx.now()));
                     Some(Ok(()))
+                }
+                Order::Rollback | Order::RollbackTo(_) if operation.candidate.is_some() => {
+                    app.operation = Some(operation);
+                    return self.check_workers_last(name, cx);
                 }
                 Order::Scale(count) if !self.is_stopping => {
                     // Apply the count even if the saved count is unchanged, because `/add` and `/rm` may have changed
@@ -268,27 +283,39 @@ impl Controller {
         id: PoolId,
         cx: &mut impl Context,
     ) -> Option<Instant> {
-        let has_stopped = self.apps.get(name)?.operation.is_some() && self.has_stopped_enough(name);
+        let app = self.apps.get(name)?;
+        let operation = app.operation.as_ref()?;
+        let has_stopped = self.has_stopped_enough(name);
+        let have_new_processes_ended = operation.candidate.is_none_or(|id| !app.pools.contains(&id))
+            && (operation.workers_of.is_none() || self.workers(app).next().is_none());
         let app = self.apps.get_mut(name)?;
         let operation = app.operation.as_mut().filter(|operation| {
-            matches!(operation.stage, Stage::Stopping { .. })
-                || operation.candidate.unwrap_or(app.active) == id
+            matches!(
+                operation.stage,
+                Stage::Stopping { .. } | Stage::ReplacingWorkers { .. } | Stage::Failing { .. }
+            ) || operation.candidate.unwrap_or(app.active) == id
         })?;
         let now = cx.now();
         match (&mut operation.stage, self.pools.get(&id)) {
             // A hot upgrade waits for a release command, which may be in the middle of a migration.
             (Stage::Releasing { .. }, _) if self.phase == Phase::Upgrading => {}
+            // The operation has taken effect, so the client must not be asked to repeat it.
+            (Stage::ReplacingWorkers { next: None, .. }, _) if self.phase != Phase::Running => {
+                self.end_operation(name, Ok(()), cx);
+            }
             (
                 Stage::WindingDown { .. }
                 | Stage::Stopping { .. }
                 | Stage::Releasing { .. }
                 | Stage::Starting { .. }
+                | Stage::ReplacingWorkers { .. }
                 | Stage::Growing,
                 _,
             ) if self.phase != Phase::Running => {
                 self.end_operation(name, Err((503, UNAVAILABLE.to_owned())), cx);
             }
             (Stage::WindingDown { .. }, _) => return self.continue_wind_down(name, cx),
+            (Stage::ReplacingWorkers { .. }, _) => return self.continue_workers(name, cx),
             (Stage::Stopping { next }, _) if has_stopped => {
                 let next = next.clone();
                 self.release(name, next, cx);
@@ -299,10 +326,8 @@ impl Controller {
                 if now < due {
                     return Some(due);
                 }
-                let save =
-                    Save { app: name.into(), history: next.clone(), requester: Some(operation.requester) };
-                operation.stage = Stage::Committing;
-                self.save(save, cx);
+                let next = next.clone();
+                self.commit(name, next, cx);
             }
             (Stage::Starting { patient_until, healthy_since, .. }, Some(pool)) => {
                 *healthy_since = None;
@@ -318,18 +343,21 @@ impl Controller {
                 operation.stage = Stage::Failing { why };
                 self.retire(id, now);
             }
-            (Stage::Failing { why }, None) => {
+            (Stage::Failing { why }, _) if have_new_processes_ended => {
                 let advice = match operation.order {
                     Order::Deploy(_) => "; any other changes to the file were applied",
-                    _ if app.history.previous.len() > 1 => "; `rollback --to` selects another version",
+                    Order::Rollback | Order::RollbackTo(_) if app.history.previous.len() > 1 => {
+                        "; `rollback --to` selects another version"
+                    }
                     _ => "",
                 };
                 let why = format!("{why}{advice}");
                 self.end_operation(name, Err((422, why)), cx);
             }
-            (Stage::Growing, Some(pool)) if pool.registry.is_healthy() => {
-                self.end_operation(name, Ok(()), cx)
-            }
+            (Stage::Growing, Some(pool)) if pool.registry.is_healthy() => match operation.order {
+                Order::Deploy(_) => self.check_workers_last(name, cx),
+                _ => self.end_operation(name, Ok(()), cx),
+            },
             (Stage::Growing, Some(pool)) if pool.host_calls == 0 => {
                 let why = format!("Not all replicas of {name} are healthy: {}", pool.registry.failure()?);
                 self.end_operation(name, Err((422, why)), cx);
@@ -340,7 +368,7 @@ impl Controller {
     }
 
     /// Ends an application's operation, if it has one, and responds to the client that requested it. Status 422 means that
-    /// replicas did not become healthy, and such a response includes their output.
+    /// replicas or workers have failed, and such a response includes their output.
     pub(super) fn end_operation(&mut self, name: &str, outcome: Result<(), Refusal>, cx: &mut impl Context) {
         let Some(Operation { order, requester, output, .. }) = self.app_mut(name).operation.take() else {
             return;

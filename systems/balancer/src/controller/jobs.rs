@@ -12,7 +12,7 @@ use crate::health::CheckFailure;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaState;
-use machine::{ChildEvent, Instant};
+use machine::{ChildEvent, ChildId, Instant};
 use std::time::Duration;
 
 /// A process that exits sooner has failed to start, so it is restarted with a growing delay.
@@ -33,8 +33,18 @@ impl Pool {
         self.registry.on_checked(instance, outcome, now);
     }
 
+    /// Handles the end of a process. Status 0 is no crash, because some workers exit whenever their queue is empty.
+    pub(super) fn on_child(&mut self, child: ChildId, event: &ChildEvent, now: Instant) {
+        self.end_release(event, now);
+        self.registry.on_child(child, event, now);
+        let is_crash = !matches!(event, ChildEvent::Exited(0));
+        if is_crash && matches!(self.config.role, Role::Worker(_)) && self.crash.is_none() {
+            self.crash = self.registry.failure();
+        }
+    }
+
     /// Records how the release command has ended, and keeps it from being restarted.
-    pub(super) fn end_release(&mut self, event: &ChildEvent, now: Instant) {
+    fn end_release(&mut self, event: &ChildEvent, now: Instant) {
         if self.config.role == Role::Release && !self.registry.is_retiring() {
             self.release_outcome = match event {
                 ChildEvent::Exited(0) => Ok(()),
@@ -45,7 +55,7 @@ impl Pool {
                 ChildEvent::Started { .. } => return,
             };
             self.registry.forget_all();
-            self.registry.retire(Duration::ZERO, now);
+            self.registry.retire(now);
         }
     }
 }
@@ -80,17 +90,10 @@ impl Controller {
         id
     }
 
-    /// Returns the pools of the active version's workers, and opens the missing ones. They start only after all earlier workers have
+    /// Returns the pools of the workers that should run, and opens the missing ones. They start only after all earlier workers have
     /// stopped, because a scheduler such as Celery beat must not run twice.
     pub(super) fn provide_workers(&mut self, app: &mut App, cx: &mut impl Context) -> Vec<PoolId> {
-        let version = app.history.active.clone();
-        let is_winding_down = app
-            .operation
-            .as_ref()
-            .is_some_and(|operation| matches!(operation.stage, Stage::WindingDown { .. }));
-        if app.hold.is_some() || is_winding_down || version.is_incomplete || app.configured.runs_nothing() {
-            return Vec::new();
-        }
+        let Some(version) = app.working_version().cloned() else { return Vec::new() };
         let workers =
             app.pools.iter().copied().filter(|id| matches!(self.pools[id].config.role, Role::Worker(_)));
         let (mut current, earlier): (Vec<PoolId>, Vec<PoolId>) = workers.partition(|id| {

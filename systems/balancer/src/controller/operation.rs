@@ -1,7 +1,7 @@
 //! The state of a deploy or another operation in progress. The `deploys` module advances it.
 
 use super::wind_down::WindDown;
-use crate::config::{History, OutputQuery};
+use crate::config::{History, OutputQuery, Version};
 use crate::control::Requester;
 use crate::replica_id::PoolId;
 use machine::Instant;
@@ -28,6 +28,8 @@ pub(crate) struct Operation {
     pub(super) stage: Stage,
     /// The pool of the release command, and later that of the new version.
     pub(super) candidate: Option<PoolId>,
+    /// The version whose workers replace those of the active version, before that version itself becomes active.
+    pub(super) workers_of: Option<Version>,
     /// Selects the lines of the replicas' output that are included in the response if the operation fails.
     pub(super) output: OutputQuery,
 }
@@ -47,7 +49,10 @@ pub(super) enum Stage {
     /// The candidate, which is the new version, is starting without traffic. Until `patient_until`, failed health checks do not
     /// fail the operation. This grace period applies only to static replicas, which are external servers that the balancer does not start.
     Starting { next: History, patient_until: Instant, healthy_since: Option<Instant> },
-    /// The candidate has failed. The response waits until its replicas have stopped, so that their output is complete.
+    /// The old workers are stopping, or the new ones have been on probation since `started_at`. Afterwards, `next` is saved. It is `None` if
+    /// the new version is active already.
+    ReplacingWorkers { next: Option<History>, started_at: Option<Instant> },
+    /// The new version has failed. The response waits until its processes have stopped, so that their output is complete.
     Failing { why: String },
     /// The version history that results from the operation is being saved.
     Committing,

@@ -8,7 +8,7 @@ use crate::config::{Config, Driver, HealthCheck, Role, Run, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
-use crate::message::{Context, Leaving, Message, PoolChange, Timeout, broadcast};
+use crate::message::{Context, Message, PoolChange, broadcast};
 use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
@@ -33,8 +33,6 @@ pub(crate) struct Pool {
     indexed_probes: Vec<ConnId>,
     shared: Arc<SharedPool>,
     indexed_deadline: Option<Instant>,
-    /// If the pool is being retired, the time at which its remaining WebSockets are closed.
-    tunnel_deadline: Option<Instant>,
     /// The number of replica changes that were sent to the cores.
     changes: u64,
     /// The number of file operations (calls of the `Host` trait) that are in progress for the pool's processes. The pool stays open until
@@ -43,17 +41,11 @@ pub(crate) struct Pool {
     pub(super) has_stopped: bool,
     /// In the pool of a release command, how the command has ended.
     pub(super) release_outcome: Result<(), String>,
+    /// In the pool of a worker, its first crash.
+    pub(super) crash: Option<String>,
 }
 
 impl Pool {
-    /// Returns the timeout that ends the requests of a replica that is stopped now. A retired pool waits for the longer of the two.
-    fn expired_timeout(&self, now: Instant) -> Timeout {
-        let is_prolonged = self.registry.is_retiring()
-            && self.config.timeouts.websocket_drain > Some(self.config.timeouts.drain)
-            && self.tunnel_deadline.is_none_or(|at| at <= now);
-        if is_prolonged { Timeout::WebSocketDrain } else { Timeout::Drain }
-    }
-
     pub(crate) fn number(&self) -> u32 {
         self.version.as_ref().map_or(0, |version| version.number)
     }
@@ -136,11 +128,11 @@ impl Controller {
             indexed_probes: Vec::new(),
             shared,
             indexed_deadline: None,
-            tunnel_deadline: None,
             changes: 0,
             host_calls: 0,
             has_stopped: false,
             release_outcome: Err("was stopped".to_owned()),
+            crash: None,
         };
         self.pools.insert(id, Box::new(pool));
         self.changed.insert(id);
@@ -150,9 +142,7 @@ impl Controller {
     /// Drains and stops a pool's replicas. The pool is closed when the last one has stopped.
     pub(super) fn retire(&mut self, id: PoolId, now: Instant) {
         if let Some(pool) = self.pool_mut(id).filter(|pool| !pool.registry.is_retiring()) {
-            let websockets = pool.config.timeouts.websocket_drain;
-            pool.tunnel_deadline = websockets.map(|timeout| now + timeout);
-            pool.registry.retire(pool.config.timeouts.drain.max(websockets.unwrap_or_default()), now);
+            pool.registry.retire(now);
         }
     }
 
@@ -197,9 +187,6 @@ impl Controller {
         for action in pool.registry.take_actions() {
             self.execute(id, &mut pool, action, cx);
         }
-        if pool.tunnel_deadline.take_if(|at| *at <= cx.now()).is_some() {
-            cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change: PoolChange::CloseTunnels });
-        }
         if self.phase == Phase::Replaced {
             for request in pool.registry.take_deferred() {
                 self.forwarding.send(&self.config, &pool.app, &request, cx);
@@ -225,8 +212,7 @@ impl Controller {
         let operation =
             self.continue_operation(&name, id, cx).or_else(|| self.retry_first_release(&name, id, cx));
         if let Some(pool) = self.pools.get_mut(&id) {
-            pool.indexed_deadline =
-                [pool.registry.next_tick(), pool.tunnel_deadline, operation].into_iter().flatten().min();
+            pool.indexed_deadline = pool.registry.next_tick().into_iter().chain(operation).min();
             self.deadlines.extend(pool.indexed_deadline.map(|at| (at, id)));
         }
     }
@@ -302,8 +288,7 @@ impl Controller {
                 pool.changes += 1;
             }
             Action::SendLeaving(replica, step) => {
-                let leaving = Leaving { step, timeout: pool.expired_timeout(cx.now()) };
-                cx.send_to_all_cores(Message::ReplicaLeaving { pool: id.0, index: replica.index.0, leaving });
+                cx.send_to_all_cores(Message::ReplicaLeaving { pool: id.0, index: replica.index.0, step });
             }
             Action::ReportKill(name) => self.report_kill(pool, &name, cx.now()),
             Action::LookUp(ticket, host) => {

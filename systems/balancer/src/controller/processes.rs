@@ -101,8 +101,7 @@ impl Controller {
             && let Some(process) = self.children.remove(&child)
             && let Some(pool) = self.pool_mut(process.pool)
         {
-            pool.end_release(event, cx.now());
-            pool.registry.on_child(child, event, cx.now());
+            pool.on_child(child, event, cx.now());
             self.clean_up(process, cx);
         }
     }

@@ -2,11 +2,11 @@
 //!
 //! Nothing replaces the stopping processes at once, so a drain that accepts no requests would be an outage, and one endless stream would
 //! make it last for the whole drain timeout. During a *wind-down*, the old processes therefore serve as usual. It waits for the workers,
-//! for the requests that were open at its start, and once more for those that have begun in the meantime. A busy site always has newer
-//! requests, and these get the [`LAST_DRAIN`] that follows.
+//! for all WebSockets and event streams, for the requests that were open at its start, and once more for those that have begun in the
+//! meantime. A busy site always has newer requests. These get their whole drain timeout in the drain that follows (`proxy::drain`).
 
 use super::{Pool, log};
-use crate::config::{LAST_DRAIN, Role};
+use crate::config::Role;
 use crate::message::{Context, Survey, SurveyResult, broadcast};
 use machine::Instant;
 use std::time::Duration;
@@ -46,6 +46,10 @@ impl WindDown {
         }
     }
 
+    pub(super) fn began_at(&self) -> Instant {
+        self.survey.since
+    }
+
     pub(super) fn on_result(&mut self, result: &SurveyResult) {
         if let State::Surveying { awaited_cores, has_requests } = &mut self.state
             && result.survey == self.survey
@@ -72,9 +76,7 @@ impl WindDown {
         match self.state {
             State::Due(at) if at <= now => self.begin_survey(cx),
             State::Surveying { awaited_cores: 0, has_requests } => {
-                if (has_requests && now + LAST_DRAIN < self.deadline)
-                    || pools.any(|pool| self.must_wait_for(pool, now))
-                {
+                if (has_requests && now < self.deadline) || pools.any(|pool| self.must_wait_for(pool, now)) {
                     let message = "still serving until the open requests and the workers have finished";
                     log(self.inform.take(), self.survey.app.as_deref().unwrap_or("stopping"), message);
                     self.state = State::Due(now + SURVEY_INTERVAL);

@@ -4,7 +4,7 @@
 use super::heads::{self, Malformed};
 use super::incoming::Incoming;
 use super::limits::{
-    CLIENT_WINDOW, DISCARD_TIMEOUT, INTERIM_MAX, REUSED_HEAD_MAX, REUSED_STREAMS_MAX, STREAMS_MAX,
+    CLIENT_WINDOW, DISCARD_TIMEOUT, INTERIM_MAX, LINGER, REUSED_HEAD_MAX, REUSED_STREAMS_MAX, STREAMS_MAX,
     stream_window,
 };
 use super::multiplexer::Multiplexer;
@@ -31,6 +31,7 @@ impl Multiplexer {
         session.streams_max = streams_max;
         session.window = window;
         session.is_draining = self.is_shutting_down;
+        session.linger = self.first_request_wait();
         self.sessions.insert(conn, session);
         self.counters.clients += 1;
     }
@@ -51,6 +52,7 @@ impl Multiplexer {
         }
         let Peer::Client(_, opened) = &session.peer else { return };
         self.counters.requests += 1;
+        session.linger = LINGER;
         session.first_request_at.get_or_insert(session.received_at);
         let idle = std::iter::from_fn(|| session.idle.pop()).find(|id| self.streams.get_open(*id).is_some());
         let id = idle.unwrap_or_else(|| {

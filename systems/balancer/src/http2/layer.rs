@@ -170,6 +170,7 @@ impl<S: Service<Config = Config, Message = Message>> Service for Http2<S> {
 
     /// Clients keep an HTTP/2 connection for a long time, so they are asked at once to choose their server again.
     fn on_termination_signal(&mut self, cx: &mut impl Context) {
+        self.multiplexer.has_termination_signal = true;
         self.multiplexer.drain_clients(cx);
         self.service.on_termination_signal(&mut self.multiplexer.wrap(cx));
     }

@@ -1,7 +1,7 @@
 //! The sessions (HTTP/2 connections) of one core, and its streams (the virtual HTTP/1.1 connections that the HTTP/2 layer presents to the
 //! balancer service). This file polls sessions, times them out and ends them.
 
-use super::limits::{LAST_OUTPUT_MAX, STALL_TIMEOUT, THROUGH_BYTES_MAX};
+use super::limits::{LAST_OUTPUT_MAX, LINGER, STALL_TIMEOUT, THROUGH_BYTES_MAX};
 use super::session::{Peer, Session};
 use super::stream::{Charge, Role, State, Stream, Streams};
 use super::task::ReadyQueue;
@@ -18,6 +18,7 @@ use machine::{
 };
 use std::collections::BTreeMap;
 use std::task::Poll;
+use std::time::Duration;
 use wire::http::Limits;
 
 /// The settings that the layer uses.
@@ -70,6 +71,7 @@ pub(super) struct Multiplexer {
     /// The pressure on the buffer budget to which the sessions have been adjusted.
     pub(super) pressure: BufferPressure,
     pub(super) is_shutting_down: bool,
+    pub(super) has_termination_signal: bool,
     /// The service sends `ClientsGone` to tell core 0 that it may stop the replicas. A request may still arrive after GOAWAY,
     /// so the layer holds the message back until the last client session has closed. In the meantime, this field holds the
     /// message's destination.
@@ -94,6 +96,7 @@ impl Multiplexer {
             cores: shard.cores.into(),
             pressure: BufferPressure::Low,
             is_shutting_down: false,
+            has_termination_signal: false,
             report_clients_gone_to: None,
             is_service_done: false,
         }
@@ -323,7 +326,13 @@ impl Multiplexer {
         stream.state == State::Open
     }
 
+    /// Returns how long a draining session waits for its first request. After a hot upgrade, that wait keeps no visitor out.
+    pub(super) fn first_request_wait(&self) -> Duration {
+        if self.has_termination_signal { LINGER } else { self.options.timeouts.head }
+    }
+
     pub(super) fn drain_clients(&mut self, cx: &impl Context) {
+        let linger_max = self.first_request_wait();
         let clients = self.sessions.iter().filter(|(_, session)| session.is_client());
         for conn in clients.map(|(conn, _)| conn).collect::<Vec<_>>() {
             let Some(session) = self.sessions.get_mut(conn) else { continue };
@@ -331,6 +340,7 @@ impl Multiplexer {
             if session.streams.len() == session.idle.len() && cx.progress(conn).is_delivered {
                 session.first_request_at = None;
             }
+            session.linger = session.linger.min(linger_max);
             session.drain(cx.now());
         }
     }

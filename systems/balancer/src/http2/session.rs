@@ -129,6 +129,8 @@ pub(super) struct Session {
     pub(super) is_draining: bool,
     /// When the last request ended, or the session began to drain.
     pub(super) used_at: Instant,
+    /// How long the session stays open without requests, unless it is a client's and is not draining.
+    pub(super) linger: Duration,
     /// When a client's first request arrived. It is reset if the client has received all responses when a stop begins.
     pub(super) first_request_at: Option<Instant>,
     pub(super) received_at: Instant,
@@ -153,6 +155,7 @@ impl Session {
             preface_by: Some(preface_by),
             is_draining: false,
             used_at: now,
+            linger: LINGER,
             first_request_at: None,
             received_at: now,
             timer_at: None,
@@ -264,7 +267,7 @@ impl Session {
     /// Returns when the session times out. A session with requests in progress has no idle timeout, because the service's
     /// timeouts apply to those requests.
     pub(super) fn deadline(&self, idle_timeout: Duration) -> Option<Instant> {
-        let span = if self.is_client() && !self.is_draining { idle_timeout } else { LINGER };
+        let span = if self.is_client() && !self.is_draining { idle_timeout } else { self.linger };
         let unused_by = (self.streams.len() == self.idle.len()).then(|| self.used_at + span);
         unused_by.into_iter().chain(self.preface_by).min()
     }

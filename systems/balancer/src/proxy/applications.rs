@@ -231,7 +231,6 @@ impl Pools {
             }
             ArchivedPoolChange::Expect { is_expected } => self[id].view.set_expecting(*is_expected),
             // The proxy closes the connections.
-            ArchivedPoolChange::CloseTunnels => {}
             ArchivedPoolChange::Close => {
                 self[id].responses = ResponseCounts::default();
                 let index = core::mem::take(&mut self[id].app);

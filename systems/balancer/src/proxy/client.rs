@@ -115,6 +115,9 @@ pub(super) struct Client {
     pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
     pub(super) is_grpc: bool,
+    /// Whether the connection has not had a request yet.
+    pub(super) is_new: bool,
+    pub(super) is_event_stream: bool,
     /// Whether the head for the replica has credentials that log in a connection. See `private_upstreams`.
     pub(super) is_connection_login: bool,
     /// The addresses that a trusted proxy has reported for this request, before any header rule. See `private_upstreams`.
@@ -189,6 +192,8 @@ impl Client {
             fin_hides_truncation: false,
             is_idempotent: false,
             is_grpc: false,
+            is_new: true,
+            is_event_stream: false,
             is_connection_login: false,
             forwarded_for: Vec::new(),
             body: Body::new(Framing::None, limits),
@@ -225,6 +230,8 @@ impl Client {
         self.body = Body::new(head.framing, limits);
         self.is_chunked = head.framing == Framing::Chunked;
         self.is_grpc = self.is_chunked && head.fields.get("content-type").is_some_and(is_grpc);
+        self.is_new = false;
+        self.is_event_stream = false;
         self.is_body_sent = false;
         self.starved_until = None;
         self.trailers.clear();
@@ -261,6 +268,11 @@ impl Client {
         self.is_grpc
             && self.upstream.is_some_and(is_stream)
             && (self.phase == Phase::Responding || self.phase == Phase::Sent && !self.body.is_done())
+    }
+
+    /// Whether the request is a WebSocket or an event stream, which may never end.
+    pub(super) fn has_stream(&self) -> bool {
+        self.phase == Phase::Tunnel || (self.is_event_stream && self.upstream.is_some())
     }
 
     /// Whether a request has begun, and its response has not completely reached the client. This may make a system call.

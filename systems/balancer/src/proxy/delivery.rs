@@ -2,7 +2,8 @@
 
 use super::buffering::{DiskFault, Ending};
 use super::client::{Client, Phase, redeliver_input};
-use super::{LINGER, Proxy, compressing};
+use super::drain::LINGER;
+use super::{Proxy, compressing};
 use crate::compression::Compressor;
 use crate::message::Context;
 use crate::timer::timer_of;

@@ -1,9 +1,16 @@
 //! Reports the requests that a stop has interrupted. Unlike other failures, they are never rate-limited, because each stop causes at most
 //! a few reports from each core.
 
-use crate::message::{Context, Timeout};
+use crate::message::Context;
 use crate::problems::{Kind, Problem};
 use machine::{CoreId, Parcel};
+
+/// The timeout that has interrupted a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Timeout {
+    Drain,
+    WebSocketDrain,
+}
 
 impl Timeout {
     pub(super) const fn effect(self) -> &'static str {

@@ -200,7 +200,7 @@ impl Proxy {
         if self.pools.iter().any(|pool| pool.view.has_requests()) {
             self.timers.schedule(Timer::RequestCheck, stalls::CHECK_INTERVAL, cx);
         }
-        self.close_leaving_tunnels(cx);
+        self.check_leaving_replicas(cx);
         self.report_delays(cx);
         self.check_stalls(cx);
     }

@@ -2,6 +2,7 @@
 
 use super::client::{ATTEMPTS_MAX, Client, ClientPort, Phase};
 use super::control_requests::is_control_path;
+use super::drain::LINGER;
 use super::error_responses::OwnResponse;
 use super::forwarded::ClientAddress;
 use super::private_upstreams::Owner;
@@ -9,7 +10,7 @@ use super::site_rules::Ruling;
 use super::timeouts::TUNNEL_IDLE;
 use super::upstream::Upstream;
 use super::visitor::Visitor;
-use super::{AppIndex, LINGER, Proxy};
+use super::{AppIndex, Proxy};
 use super::{headers, https, lookalikes};
 use crate::balancing::Key;
 use crate::config::KeyFrom;
@@ -36,8 +37,11 @@ impl Proxy {
             address.session = Some(*peer);
         }
         let client = Client::new(port, address, self.config.traffic.limits, cx.now());
+        let span = match &self.shutdown {
+            Some(shutdown) => shutdown.idle_time(&client, &self.config.timeouts).unwrap_or(LINGER),
+            None => self.config.timeouts.idle,
+        };
         self.clients.insert(conn, client);
-        let span = if self.shutdown.is_some() { LINGER } else { self.config.timeouts.idle };
         self.set_deadline(conn, cx.now() + span, cx);
     }
 

@@ -182,6 +182,7 @@ impl Proxy {
         // Tunnels and gRPC calls rely on flow control from end to end.
         let is_duplex = framing == Framing::Tunnel || (client.is_grpc && is_stream(conn));
         client.output.allow_buffering(!is_duplex && wants_buffering.unwrap_or(!handling.streams_responses));
+        client.is_event_stream = is_event_stream(&head);
         client.fin_hides_truncation = framing == Framing::UntilClose;
         client.keep_alive &= !client.fin_hides_truncation;
         client.phase = if framing == Framing::Tunnel { Phase::Tunnel } else { Phase::Responding };
@@ -199,7 +200,7 @@ impl Proxy {
         let pool = upstream.pool;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
         let is_complete = upstream.is_complete();
-        if (is_event_stream(&head) || framing == Framing::Tunnel) && upstream.park(&self.pools[pool].view) {
+        if client.has_stream() && upstream.park(&self.pools[pool].view) {
             self.freed.push((pool, index));
         }
         if upstream.fastcgi.is_some() {

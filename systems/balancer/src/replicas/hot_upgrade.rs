@@ -120,7 +120,7 @@ impl ReplicaRegistry {
             addresses,
             initial_replicas,
             has_site: Some(self.config.has_sites),
-            has_predecessor: self.rollout.begins_at.is_some(),
+            has_predecessor: self.rollout.begins_at.is_some() || self.awaits_predecessor(),
         })
         .ok()
     }
@@ -239,8 +239,7 @@ impl ReplicaRegistry {
         let start = self.config.timeouts.start;
         let drained_at = now + self.config.timeouts.drain;
         self.rollout.begins_at = Some(drained_at);
-        self.rollout.predecessor_ends_at =
-            Some(drained_at.max(now + self.config.timeouts.upgrade_drain.unwrap_or_default()));
+        self.rollout.has_predecessor = true;
         for index in 0..self.replicas.len() {
             let replica = &mut self.replicas[index];
             replica.since = now;

@@ -2,10 +2,9 @@
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
-use crate::config::LAST_DRAIN;
 use crate::control::{self, ControlError, ReplicaSelection, Requester};
 use crate::docker::StopMode;
-use crate::message::{LeavingStep, ReplicaChange};
+use crate::message::{Drain, LeavingStep, ReplicaChange};
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, CoreId, Instant, Signal};
 use std::time::Duration;
@@ -61,12 +60,21 @@ impl ReplicaRegistry {
         self.replicas.iter().position(|replica| replica.is_listed() && &*replica.name == name)
     }
 
-    /// Removes a replica once its requests have finished or the drain timeout has expired. If new requests wait in the meantime, the
-    /// open ones have already had most of that time.
+    /// Removes a replica once its requests have finished or their timeouts have expired.
     pub(super) fn drain(&mut self, index: usize, now: Instant) {
-        let timeout = self.config.timeouts.drain;
         self.replicas[index].is_leaving = true;
-        self.drain_and_stop(index, Some(if self.is_held { timeout.min(LAST_DRAIN) } else { timeout }), now);
+        self.drain_and_stop(index, Some(self.config.timeouts.replica_drain()), now);
+    }
+
+    /// Makes the draining replicas wait only for finite requests, because new requests are queued. The stop has begun at `since`.
+    pub(crate) fn hasten_drains(&mut self, since: Instant, now: Instant) {
+        let step = LeavingStep::Draining(Drain { since, keeps_visitors_out: true });
+        for replica in &mut self.replicas {
+            if let ReplicaState::Draining { until: Some(until) } = &mut replica.state {
+                *until = (*until).min(now + self.config.timeouts.drain);
+                self.actions.push(Action::SendLeaving(replica.instance, step));
+            }
+        }
     }
 
     /// Stops a replica after its requests have finished, or after `timeout`. The replica is then started again,
@@ -77,16 +85,15 @@ impl ReplicaRegistry {
         if replica.state.has_joined() {
             self.actions.push(Action::CancelProbes(replica.instance));
             self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Drain));
-            self.actions.extend(
-                until.map(|_| Action::SendLeaving(replica.instance, LeavingStep::DrainingSince(now))),
-            );
+            let step = LeavingStep::Draining(Drain { since: now, keeps_visitors_out: false });
+            self.actions.extend(until.map(|_| Action::SendLeaving(replica.instance, step)));
             replica.enter(ReplicaState::Draining { until }, now);
         } else {
             self.stop(index, now);
         }
     }
 
-    /// Records that `core` has no more requests in flight to a draining or unhealthy replica.
+    /// Records that `core` has no more requests for which a draining or unhealthy replica must wait.
     pub(crate) fn on_idle(&mut self, instance: ReplicaInstance, core: CoreId, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let replica = &mut self.replicas[index];
@@ -103,9 +110,10 @@ impl ReplicaRegistry {
 
     /// Whether the process from before a hot upgrade may have requests in flight, which this process's cores know nothing about.
     pub(crate) fn is_shared(&self) -> bool {
-        // Only a retired version waits for the longer time, because its replacement is already serving.
+        // A hold follows a wind-down, which has already waited for that process.
         self.serves_requests
-            && (self.rollout.begins_at.is_some() || (self.is_retiring && self.awaits_predecessor()))
+            && !self.is_held
+            && (self.rollout.begins_at.is_some() || self.awaits_predecessor())
     }
 
     /// Stops the replicas that have finished draining, at most `start_batch` at a time.

@@ -17,11 +17,11 @@ use state::hash::hash64;
 pub(super) struct Rollout {
     /// The fingerprint of the settings with which this process starts replicas.
     pub(super) fingerprint: u64,
-    /// No replica is restarted before this time, because the previous balancer process may still have requests in
+    /// No replica is restarted before this time, because an earlier balancer process may still have requests in
     /// flight to the replicas.
     pub(super) begins_at: Option<Instant>,
-    /// The latest exit of the previous process, while it is running. `websocket-drain-timeout` may put this after `begins_at`.
-    pub(super) predecessor_ends_at: Option<Instant>,
+    /// Whether the previous process is still running. It does so for as long as its transfers advance.
+    pub(super) has_predecessor: bool,
     /// Whether an even earlier process may have requests in flight too. Its exit goes unnoticed.
     pub(super) has_earlier_predecessor: bool,
     /// The value of the `replicas` setting when the balancer was first started, or the count that was last passed to
@@ -44,7 +44,7 @@ impl Rollout {
         Self {
             fingerprint,
             begins_at: None,
-            predecessor_ends_at: None,
+            has_predecessor: false,
             has_earlier_predecessor: false,
             initial_replicas: config.replicas.count,
         }
@@ -59,12 +59,12 @@ impl Rollout {
 impl ReplicaRegistry {
     /// Whether the previous balancer process is still running.
     pub(crate) fn awaits_predecessor(&self) -> bool {
-        self.rollout.predecessor_ends_at.is_some()
+        self.rollout.has_predecessor
     }
 
     pub(crate) fn on_predecessor_exited(&mut self, now: Instant) {
         if self.awaits_predecessor() {
-            self.rollout.predecessor_ends_at = None;
+            self.rollout.has_predecessor = false;
             self.rollout.begins_at.take_if(|_| !self.rollout.has_earlier_predecessor);
             self.tick(now);
         }
@@ -73,7 +73,6 @@ impl ReplicaRegistry {
     /// Restarts one outdated replica, unless the previous restart is unfinished or has failed.
     pub(super) fn restart_next_outdated(&mut self, now: Instant) {
         self.rollout.begins_at = self.rollout.begins_at.filter(|at| *at > now);
-        self.rollout.predecessor_ends_at.take_if(|at| *at <= now);
         let outdated =
             self.replicas.iter().enumerate().filter(|(_, replica)| self.rollout.is_outdated(replica));
         // Restart replicas that are not serving first, because restarting them does not reduce capacity.
@@ -84,7 +83,7 @@ impl ReplicaRegistry {
             ReplicaState::Draining { .. } | ReplicaState::Stopping { .. } | ReplicaState::Killed => true,
             state => !state.is_available() && !self.rollout.is_outdated(replica),
         };
-        if self.rollout.begins_at.is_some() || self.listed().any(must_wait) {
+        if self.rollout.begins_at.is_some() || self.awaits_predecessor() || self.listed().any(must_wait) {
             return;
         }
         let may_overlap = self.serves_requests && !self.config.lifecycle.stops_first;
@@ -95,7 +94,7 @@ impl ReplicaRegistry {
             self.insert(&self.free_name(1, replica_names::initial), None, now);
         } else {
             self.actions.push(Action::Inform(format!("restarting {} with the new settings", next.name)));
-            self.drain_and_stop(index, Some(self.config.timeouts.drain), now);
+            self.drain_and_stop(index, Some(self.config.timeouts.replica_drain()), now);
         }
     }
 

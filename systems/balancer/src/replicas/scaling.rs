@@ -5,7 +5,6 @@ use super::{Action, ReplicaRegistry};
 use crate::control::replica_names;
 use crate::message::ReplicaChange;
 use machine::Instant;
-use std::time::Duration;
 
 impl ReplicaRegistry {
     /// Starts or drains processes or containers until there are `count`. Replicas that do not serve are removed first.
@@ -46,10 +45,9 @@ impl ReplicaRegistry {
         down.find_map(|replica| Some(format!("{} {}", replica.name, replica.last_error.as_ref()?)))
     }
 
-    /// Removes all replicas. Their requests and WebSockets get `timeout` to finish.
-    pub(crate) fn retire(&mut self, timeout: Duration, now: Instant) {
+    /// Removes all replicas. Their requests and streams may finish first.
+    pub(crate) fn retire(&mut self, now: Instant) {
         self.is_retiring = true;
-        self.config.timeouts.drain = timeout;
         self.watched_names.clear();
         for index in 0..self.replicas.len() {
             if let Some(addition) = self.replicas[index].addition {

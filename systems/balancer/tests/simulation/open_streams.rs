@@ -98,14 +98,14 @@ fn streams_count_only_towards_a_strict_limit() {
 }
 
 #[test]
-fn a_short_websocket_timeout_does_not_end_other_streams() {
+fn a_short_websocket_timeout_ends_only_websockets_and_event_streams() {
     let mut site = Site::new(0, |config| {
         config.timeouts.drain = 15 * SECOND;
         config.timeouts.websocket_drain = Some(SECOND);
     });
-    let clients = [WEBSOCKET, EVENTS].map(|request| site.open(request));
+    let clients = [WEBSOCKET, EVENTS, ENDLESS].map(|request| site.open(request));
     assert_eq!(fetch(&mut site.sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1}"#).0, 200);
-    for (seconds, closed) in [(13, [true, false]), (3, [true, true])] {
+    for (seconds, closed) in [(13, [true, true, false]), (3, [true; 3])] {
         site.sim.run_for(seconds * SECOND);
         assert_eq!(clients.map(|client| site.sim.is_closed(client)), closed);
     }

@@ -1,9 +1,7 @@
 //! Mixes all kinds of open work with deploys, restarts and changing DNS answers, and checks the promises of the manual.
 
 use super::{at, take_head};
-use balancer::{
-    Application, Balancer, Config, Driver, History, Host, LAST_DRAIN, Output, OutputQuery, Route, Run,
-};
+use balancer::{Application, Balancer, Config, Driver, History, Host, Output, OutputQuery, Route, Run};
 use machine::{Address, Instant, NodeId, Signal};
 use sim::{ChildScript, Client, Fate, Faults, Process, Say, Setup, Simulation, Stage, for_seeds};
 use std::cell::RefCell;
@@ -18,7 +16,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(200);
 const DRAIN: Duration = Duration::from_secs(60);
 const WORKER_STOP: Duration = Duration::from_secs(90);
-const OUTAGE_MAX: Duration = Duration::from_secs(15);
+/// How long visitors may be kept out while no finite request is left. It includes the probation of new workers.
+const OUTAGE_MAX: Duration = Duration::from_secs(10);
 const WORK_SECONDS_MAX: u64 = 120;
 
 /// An application whose versions run side by side, one with `stop-first`, and one behind a host name.
@@ -52,6 +51,7 @@ fn config() -> Config {
         let mut config = super::config(driver, replicas);
         config.timeouts.drain = DRAIN;
         config.timeouts.response = 5 * DRAIN;
+        config.timeouts.queue = 2 * DRAIN;
         config.timeouts.worker_stop = WORKER_STOP;
         if name == "wiki" {
             config.lifecycle.stops_first = true;
@@ -127,6 +127,12 @@ struct Request {
     began_at: Instant,
 }
 
+impl Request {
+    fn is_stream(&self) -> bool {
+        matches!(self.kind, "quiet" | "busy" | "websocket")
+    }
+}
+
 /// A stop that may interrupt requests.
 #[derive(Debug)]
 struct Stop {
@@ -143,9 +149,12 @@ impl Stop {
     }
 
     fn may_interrupt(&self, request: &Request, now: Instant) -> bool {
-        let is_late = request.began_at >= self.began_at && self.app != Some("shop");
-        self.covers(request)
-            && now >= if is_late { request.began_at + LAST_DRAIN } else { self.began_at + DRAIN }
+        // Nothing replaces the old processes of these stops, so they wait for streams only while they still serve.
+        let is_late_stream = request.is_stream() && self.app != Some("shop");
+        let since = if is_late_stream { self.began_at } else { self.began_at.max(request.began_at) };
+        // A stream that has begun within the last moments may not have been recognized as one.
+        let is_last = is_late_stream && now.since(request.began_at) <= 2 * STEP;
+        self.covers(request) && (now >= since + DRAIN || is_last)
     }
 }
 
@@ -158,6 +167,8 @@ struct Site {
     /// The chance that long work begins in a step, per mille.
     load: u64,
     refused_since: Option<Instant>,
+    /// When a slow request or a poll was last open. Only these may keep visitors out.
+    worked_at: Instant,
     interrupted: usize,
     seen: BTreeSet<String>,
 }
@@ -166,7 +177,7 @@ impl Site {
     fn new(seed: u64) -> Self {
         WARNINGS.take();
         let setup = Setup::new(config()).cores(1 + (seed % 3) as u16).faults(Faults::none());
-        let mut sim = Simulation::new(seed, setup);
+        let mut sim = Simulation::new(seed, Setup { shutdown_timeout: DRAIN + OUTAGE_MAX, ..setup });
         let starting = Rc::<RefCell<Vec<u16>>>::default();
         let ports = starting.clone();
         sim.children(move |command, rng| {
@@ -182,6 +193,7 @@ impl Site {
             stops: Vec::new(),
             load: 0,
             refused_since: None,
+            worked_at: Instant::ZERO,
             interrupted: 0,
             seen: BTreeSet::new(),
         };
@@ -223,8 +235,11 @@ impl Site {
             if self.sim.is_closed(request.client) {
                 self.check(&request);
             } else {
-                let is_overdue =
-                    request.kind == "page" && self.sim.now().since(request.began_at) > OUTAGE_MAX;
+                if matches!(request.kind, "slow" | "poll") {
+                    self.worked_at = self.sim.now();
+                }
+                let waited = self.sim.now().since(request.began_at.max(self.worked_at));
+                let is_overdue = request.kind == "page" && waited > OUTAGE_MAX;
                 assert!(!is_overdue, "{request:?} is still queued");
                 self.open.push(request);
             }
@@ -245,10 +260,8 @@ impl Site {
                 stops.iter().any(|stop| stop.app.is_none() && stop.covers(request)),
                 "{request:?} was refused"
             );
-            assert!(
-                now.since(*self.refused_since.get_or_insert(request.began_at)) <= OUTAGE_MAX,
-                "the outage is too long"
-            );
+            let refused_since = *self.refused_since.get_or_insert(request.began_at);
+            assert!(now.since(refused_since.max(self.worked_at)) <= OUTAGE_MAX, "the outage is too long");
             self.seen.insert("refused".to_owned());
         } else {
             let is_due = stops.iter().any(|stop| stop.may_interrupt(request, now));
@@ -268,7 +281,10 @@ impl Site {
         self.stops.push(Stop { app, began_at, ended_at: None });
         while !has_ended(self) {
             // A worker may still be stopping from an earlier deploy, but no new one starts before it has exited.
-            assert!(self.sim.now().since(began_at) < WORKER_STOP + OUTAGE_MAX, "the stop does not end");
+            assert!(
+                self.sim.now().since(began_at) < WORKER_STOP + DRAIN + 2 * OUTAGE_MAX,
+                "the stop does not end"
+            );
             self.step();
         }
         self.stops.last_mut().unwrap().ended_at = Some(self.sim.now());
@@ -330,7 +346,7 @@ fn stops_lose_no_work_within_the_drain_timeout_and_report_the_rest() {
             }
         }
         site.load = 0;
-        site.run_for(Duration::from_secs(WORK_SECONDS_MAX) + OUTAGE_MAX);
+        site.run_for(Duration::from_secs(WORK_SECONDS_MAX) + 2 * OUTAGE_MAX);
         assert!(site.open.is_empty(), "{:?}", site.open);
         assert!(reported() >= site.interrupted, "{} of {} were reported", reported(), site.interrupted);
         seen.append(&mut site.seen);

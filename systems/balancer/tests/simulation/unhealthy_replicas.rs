@@ -103,7 +103,7 @@ fn failed_checks_queue_new_requests_without_aborting_a_slow_request() {
 fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
     for_seeds(5, |seed| {
         let mut config = with_health_path(process_config());
-        config.replicas.stop_signal = Signal::Terminate;
+        config.replicas.stop_signal = Signal::Interrupt;
         let (mut sim, app) = start(seed, config);
         app.health.set(b"HTTP/1.1 503 X\r\nContent-Length: 0\r\n\r\n");
         let download = send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
@@ -119,7 +119,7 @@ fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
         sim.send(upstream, "k");
         sim.run_for(seconds(4));
         assert!(sim.received(download).ends_with(b"\r\n\r\nok"));
-        assert_eq!((&app.signals.borrow()[..], sim.children_of(NODE)), (&[Signal::Terminate][..], 1));
+        assert_eq!((&app.signals.borrow()[..], sim.children_of(NODE)), (&[Signal::Interrupt][..], 1));
         sim.unserve(&at(PORT));
         sim.run_for(seconds(2));
         assert_eq!(app.starts.get(), 2);
@@ -139,7 +139,7 @@ fn a_hung_replica_does_not_hold_its_requests_for_the_whole_drain_timeout() {
     sim.run_for(seconds(9));
     assert!(app.signals.borrow().is_empty());
     sim.run_for(seconds(2));
-    assert_eq!(app.signals.borrow()[..], [Signal::Interrupt]);
+    assert_eq!(app.signals.borrow()[..], [Signal::Terminate]);
     app.health.set(OK);
     sim.unserve(&at(PORT));
     sim.run_for(seconds(30));
@@ -168,7 +168,7 @@ fn a_replica_that_does_not_start_in_time_gets_its_stop_signal() {
     let shared = app.clone();
     sim.children(move |_, _| ChildScript::Acts(Box::new(Stubborn(shared.clone()))));
     sim.run_for(seconds(12));
-    assert_eq!((&app.signals.borrow()[..], sim.children_of(NODE)), (&[Signal::Interrupt][..], 1));
+    assert_eq!((&app.signals.borrow()[..], sim.children_of(NODE)), (&[Signal::Terminate][..], 1));
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn shutdown_applies_the_drain_timeout_and_then_the_stop_timeout() {
     assert!(sim.received(slow).is_empty() && app.signals.borrow().is_empty());
     sim.run_for(seconds(5));
     assert!(sim.received(slow).starts_with(b"HTTP/1.1 503 "));
-    assert_eq!((&app.signals.borrow()[..], sim.children_of(NODE)), (&[Signal::Interrupt][..], 1));
+    assert_eq!((&app.signals.borrow()[..], sim.children_of(NODE)), (&[Signal::Terminate][..], 1));
     sim.run_for(seconds(2));
     assert_eq!(sim.children_of(NODE), 0);
 }

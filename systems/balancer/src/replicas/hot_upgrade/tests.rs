@@ -51,7 +51,7 @@ fn execute(registry: &mut ReplicaRegistry, ms: u64) -> Vec<(ReplicaInstance, Rep
                     sent.push((replica, change));
                 }
                 Action::Signal(child, signal) => {
-                    assert_eq!(signal, Signal::Interrupt);
+                    assert_eq!(signal, Signal::Terminate);
                     registry.on_child(child, &ChildEvent::Exited(0), at(ms));
                 }
                 _ => {}
@@ -219,9 +219,10 @@ fn unchanged_replicas_are_not_restarted() {
 #[test]
 fn a_new_command_is_rolled_out_one_replica_at_a_time() {
     let mut new = upgraded_to(with_new_command());
-    execute(&mut new, 29_000);
+    execute(&mut new, 30_900);
     assert_eq!(ids(&new), [1, 2], "no replica should restart while the previous process drains");
     assert!(new.held_back()[0].starts_with("2 of 2 replicas still run"));
+    new.on_predecessor_exited(at(31_000));
     execute(&mut new, 31_000);
     assert_eq!(ids(&new), [3, 2]);
     assert!(new.held_back()[0].starts_with("1 of 2 replicas still run"));
@@ -232,6 +233,7 @@ fn a_new_command_is_rolled_out_one_replica_at_a_time() {
 #[test]
 fn a_rollout_pauses_while_the_new_command_fails() {
     let mut new = upgraded_to(with_new_command());
+    new.on_predecessor_exited(at(31_000));
     for ms in (31_000..200_000).step_by(20_000) {
         execute(&mut new, ms);
         let child = new.replicas()[0].child.expect("the restarted replica has no process");
