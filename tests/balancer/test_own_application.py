@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from support.ports import claim
 from support.waiting import until
 
 from balancer.configuration import SHOP, configured
@@ -88,6 +89,14 @@ def test_a_lone_replica_serves_until_its_successor_does():
 
         load.run(replace_command)
         assert not load.failed, load.failed[:5]
+
+
+def test_a_lone_replica_stops_first_if_its_successor_needs_the_port():
+    port = claim()
+    with configured(demo_replicas(), "--replica-ports", f"{port}-{port}") as balancer:
+        balancer.settled(1)
+        upgrade(balancer, demo_replicas().replace("{id}", "77"))
+        until(lambda: "77" in balancer.ask("GET", "/home")[1], "the new command")
 
 
 def test_a_command_that_replaces_the_demo_runs_once():

@@ -3,7 +3,7 @@
 //! A hot upgrade takes over the running replicas, although the new configuration may have a different command or image.
 //! Each replica therefore carries a fingerprint of the settings with which it was started, and outdated replicas are
 //! restarted one at a time. The rollout pauses while a restarted replica is not healthy, so a broken command takes down
-//! only one replica. A lone replica keeps serving until its successor does.
+//! only one replica. A lone replica keeps serving until its successor does, unless both need the same port.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -86,7 +86,9 @@ impl ReplicaRegistry {
         if self.rollout.begins_at.is_some() || self.awaits_predecessor() || self.listed().any(must_wait) {
             return;
         }
-        let may_overlap = self.serves_requests && !self.config.lifecycle.stops_first;
+        let driver = &self.config.replicas.driver;
+        let has_one_port = matches!(driver, Driver::Process { ports: (first, last), .. } if first == last);
+        let may_overlap = self.serves_requests && !self.config.lifecycle.stops_first && !has_one_port;
         if may_overlap && next.state.is_available() && self.listed().count() == 1 {
             self.actions
                 .push(Action::Inform(format!("starting a successor of {} with the new settings", next.name)));
