@@ -68,7 +68,7 @@ impl AdminAccess {
             return Ok(Caller::Operator(Operator::Token { name, from }));
         }
         let is_local_request =
-            !may_be_relayed(port, head, &config.traffic.client_ip_from) && is_local(peer, &head.fields, &[]);
+            !may_be_relayed(port, head, &config.traffic.client_ip_from) && is_local(peer, &head.fields);
         // The connection of a forwarded request belongs to the proxy, so its user does not identify the sender.
         // The lookup needs several system calls, so its result is kept for the connection.
         if is_local_request && !has_readers && *client.user.get_or_insert_with(|| cx.user(conn)) == User::Own
