@@ -2,11 +2,13 @@
 
 import collections
 import contextlib
+import ctypes
 import os
 import random
 import re
 import signal
 import socket
+import struct
 import time
 
 import pytest
@@ -294,6 +296,67 @@ def is_refused(address):
         return True
 
 
+def close_ports_while_busy(balancer, stack):
+    """Begins a shutdown with a request open at all times, as on a busy site. Returns the upload that is open when the ports close."""
+    upload = stack.enter_context(begin_upload(balancer.http))
+    balancer.process.terminate()
+    await_wind_down(balancer)
+    with contextlib.suppress(ConnectionError):
+        while True:
+            following = stack.enter_context(begin_upload(balancer.http))
+            finish_upload(upload)
+            upload = following
+    return upload
+
+
+def vanish(connection):
+    """Makes the socket drop all packets, like a laptop that has been closed."""
+    so_attach_filter, return_constant = 26, 6
+    program = ctypes.create_string_buffer(struct.pack("HBBI", return_constant, 0, 0, 0))
+    connection.setsockopt(socket.SOL_SOCKET, so_attach_filter, struct.pack("HP", 1, ctypes.addressof(program)))
+
+
+@pytest.mark.parametrize("headers", ["", UPGRADE], ids=["idle", "websocket"])
+def test_a_vanished_client_does_not_prolong_a_shutdown(headers):
+    config = PATIENT + 'websocket-drain-timeout = "100ms"\n' + SITE
+    with serving(config) as (_, balancer), send(balancer.http, "/file", headers) as client:
+        read_until(client, b"started" if headers else bytes(60000))
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+        vanish(client)
+        balancer.process.terminate()
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+        assert count_interruptions(balancer, "drain-timeout") == 0
+
+
+def test_a_download_that_finishes_after_its_drain_timeout_does_not_prolong_a_shutdown():
+    hasty = SITE.replace("site", "hasty") + 'host = "hasty"\ndrain-timeout = "1ms"\n'
+    # The download outlives its timeout only if its core waits for the upload.
+    config = PATIENT + 'cores = "0"\nidle-timeout = "5m"\n' + SITE
+    with serving(config) as (site, balancer), contextlib.ExitStack() as stack:
+        site.configure(config + hasty)
+        site.run("deploy", "hasty")
+        download = stack.enter_context(socket.socket())
+        download.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        download.connect(balancer.http)
+        download.sendall(b"GET /file HTTP/1.1\r\nHost: hasty\r\n\r\n")
+        read_until(download, b"\r\n\r\n")
+        until(lambda: balancer.metric("balancer_in_flight") == 0, "the response to leave the replica")
+        upload = close_ports_while_busy(balancer, stack)
+        # The ports close shortly before the cores begin their shutdown.
+        time.sleep(1)
+        assert len(download.makefile("rb").read(60000)) == 60000
+        finish_upload(upload)
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_a_silent_client_does_not_keep_the_old_process_of_a_hot_upgrade_without_a_head_timeout():
+    config = 'head-timeout = "0"\nidle-timeout = "5s"\n' + SITE
+    with serving(config) as (_, balancer), socket.create_connection(balancer.http):
+        balancer.process.send_signal(signal.SIGUSR2)
+        balancer.await_successor()
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
 @pytest.mark.parametrize("origin", ["top level", "section", "reload"])
 def test_the_last_request_of_a_shutdown_gets_its_drain_timeout_and_later_ones_are_refused(origin):
     hasty = 'drain-timeout = "1ms"\n'
@@ -302,15 +365,7 @@ def test_the_last_request_of_a_shutdown_gets_its_drain_timeout_and_later_ones_ar
         if origin == "reload":
             site.configure(PATIENT + SITE)
             site.run("reload")
-        upload = stack.enter_context(begin_upload(balancer.http))
-        balancer.process.terminate()
-        await_wind_down(balancer)
-        # As on a busy site, a request is open at all times.
-        with contextlib.suppress(ConnectionError):
-            while True:
-                following = stack.enter_context(begin_upload(balancer.http))
-                finish_upload(upload)
-                upload = following
+        upload = close_ports_while_busy(balancer, stack)
         assert is_refused(balancer.http)
         time.sleep(9 if origin == "top level" else 3)
         finish_upload(upload)

@@ -63,6 +63,14 @@ def test_the_old_version_continues_if_a_new_worker_crashes(settings, work, comma
         assert command == "promote" or site.get()["name"] == "one"
 
 
+def test_a_deploy_fails_if_its_worker_cannot_be_started():
+    with working() as site:
+        site.configure(SHOP + 'worker-command = "./missing"')
+        assert "missing" in site.run("deploy", "shop", status=1)
+        await_worker(site, "one")
+        assert site.status()["version"] == 1
+
+
 def test_a_restart_fails_if_its_worker_crashes():
     with working() as site:
         (site.folder / "one/work").write_text("exit 4")

@@ -189,15 +189,13 @@ impl Connections {
         }
     }
 
-    /// Whether any proxy has yet to send its preamble, or any TLS client its first request. With `only_in_handshake`, a TLS client counts
-    /// only until its handshake is complete.
-    pub(crate) fn has_new_tls_client(&self, only_in_handshake: bool) -> bool {
+    /// Whether any TLS client has yet to send its first request, or any proxy its preamble.
+    pub(crate) fn has_new_tls_client(&self) -> bool {
         !self.preambles.is_empty()
-            || self.table.iter().any(|(_, conn)| {
-                conn.is_usable()
-                    && conn.tls.as_ref().is_some_and(|tls| tls.awaits_request)
-                    && (!only_in_handshake || conn.is_handshaking())
-            })
+            || self
+                .table
+                .iter()
+                .any(|(_, conn)| conn.is_usable() && conn.tls.as_ref().is_some_and(|tls| tls.awaits_request))
     }
 
     /// Whether any connection that can still send has unsent output.
@@ -206,10 +204,12 @@ impl Connections {
     }
 
     /// Whether the service has closed a connection, at a time that `counts`, whose peer has not yet acknowledged all output.
-    pub(crate) fn has_undelivered(&self, counts: impl Fn(Instant) -> bool) -> bool {
+    /// With `skips_vanished`, a peer that has stopped answering does not count.
+    pub(crate) fn has_undelivered(&self, skips_vanished: bool, counts: impl Fn(Instant) -> bool) -> bool {
         self.table.iter().any(|(_, conn)| {
             matches!(&conn.state, State::Flushing(closing) | State::Lingering(closing) if counts(closing.closed_at()))
                 && !conn.progress().is_delivered
+                && !(skips_vanished && conn.has_peer_vanished())
         })
     }
 

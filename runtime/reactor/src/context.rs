@@ -204,7 +204,7 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn is_delivering(&self, closed_by: Instant) -> bool {
-        self.connections.has_undelivered(|closed_at| closed_at <= closed_by)
+        self.connections.has_undelivered(true, |closed_at| closed_at <= closed_by)
     }
 
     fn user(&self, conn: ConnId) -> User {

@@ -400,7 +400,18 @@ impl Connection {
             }
         }
     }
+
+    /// Whether all output has been sent, but the peer has stopped answering. The kernel keeps retransmitting after the process has exited.
+    pub(super) fn has_peer_vanished(&self) -> bool {
+        self.unsent_bytes() == 0
+            && !self.must_encrypt()
+            && tcp_info(self.raw())
+                .is_some_and(|info| info.tcpi_notsent_bytes == 0 && info.tcpi_retransmits >= VANISHED_AFTER)
+    }
 }
+
+/// A peer has vanished after this many retransmission timeouts in a row, which take at least 3 s.
+const VANISHED_AFTER: u8 = 4;
 
 /// The TCP state of a connection that either side has ended (Linux, net/tcp_states.h).
 const TCP_CLOSE: u8 = 7;

@@ -37,8 +37,7 @@ impl<S: Service> Core<S> {
         }
         if let Phase::StoppingAccept(wait_until) = lifecycle.phase
             && self.cx.listeners.accepting == 0
-            && (wait_until <= self.cx.now.at
-                || !self.cx.connections.has_new_tls_client(self.cx.listeners.has_successor()))
+            && (wait_until <= self.cx.now.at || !self.cx.connections.has_new_tls_client())
         {
             lifecycle.phase = Phase::NotAccepting;
             let _ = self.reports.send(CoreReport::NotAccepting);

@@ -37,8 +37,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for accepted TLS clients to finish their handshakes and send a request. Without this wait, the service
 /// would close their connections as idle ones, and clients do not retry the first request of a connection.
 const NEW_TLS_CLIENT_WAIT: Duration = Duration::from_millis(500);
-/// In a hot upgrade, the wait covers only the handshakes, and allows for retransmissions on a slow network. New clients already reach the
-/// new process, but the old service learns that much later that it has been replaced. It then decides how long to wait for a request.
+/// The same wait in a hot upgrade, where it allows for retransmissions on a slow network. New clients already reach the new process,
+/// but the old service learns that much later that it has been replaced.
 const NEW_TLS_CLIENT_WAIT_IN_UPGRADE: Duration = Duration::from_secs(10);
 /// The interval at which certificate files are checked for changes.
 const CERTIFICATE_CHECK_EVERY: Duration = Duration::from_secs(1);

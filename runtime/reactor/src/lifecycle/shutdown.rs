@@ -38,7 +38,8 @@ impl<M> CoreContext<M> {
         let has_time = |closed_at: Instant| {
             self.lifecycle.terminated_at.is_none_or(|at| self.now.at < at.max(closed_at) + timeout)
         };
-        if !self.connections.has_undelivered(has_time) {
+        // Such a service also has a long timeout, and visitors are refused until the exit.
+        if !self.connections.has_undelivered(self.lifecycle.terminated_at.is_some(), has_time) {
             return true;
         }
         let pause = self.now.at.since(shutdown.began_at) / CHECK_DIVISOR;

@@ -18,6 +18,7 @@ use socket2::{SockAddr, SockRef, Socket};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// If descriptors or memory run out, a listener waits this long before it tries to accept again.
@@ -256,7 +257,8 @@ impl<M> CoreContext<M> {
     /// Closes a socket that has no accept request. In a shutdown, a task first gets the backlog, unless a new process will serve it.
     pub(super) fn close_listening_socket(&mut self, index: u32, socket: Socket) {
         let listener = &self.listeners.all[index as usize];
-        let survives = listener.unix_socket.is_none() && self.listeners.has_successor();
+        let survives =
+            listener.unix_socket.is_none() && self.listeners.addresses.has_successor.load(Ordering::Relaxed);
         if listener.accepts != Accepts::Always && !listener.is_removed && !survives {
             self.accept_queued(index, &socket);
         }

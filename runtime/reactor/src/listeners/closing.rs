@@ -8,7 +8,6 @@ use machine::ListenerId;
 use socket2::Socket;
 use std::net::Shutdown;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl<M> CoreContext<M> {
     pub(crate) fn stop_listening(&mut self) {
@@ -48,11 +47,6 @@ impl<M> CoreContext<M> {
 }
 
 impl Listeners {
-    /// Whether a new process has taken over the sockets in a hot upgrade.
-    pub(crate) fn has_successor(&self) -> bool {
-        self.addresses.has_successor.load(Ordering::Relaxed)
-    }
-
     /// Closes a socket that no request uses any more.
     pub(super) fn release(&mut self, index: u32, socket: Socket) {
         let listener = &mut self.all[index as usize];

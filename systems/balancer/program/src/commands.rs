@@ -21,7 +21,7 @@ use web::Method;
 use web::client::{BlockingResponse, ClientRequest, percent_encode};
 
 /// The timeout for connecting, and for the response to a GET request such as `status`. A POST request such as `deploy` has no
-/// response timeout, because the balancer's own start timeout limits how long it takes.
+/// response timeout, because the balancer's own timeouts limit how long it takes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval at which `logs --follow` asks for new lines.

@@ -34,6 +34,11 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
+    /// Returns how long the old process of a hot upgrade waits for the first request of a connection. `head` alone may be unlimited.
+    pub(crate) fn first_request(&self) -> Duration {
+        self.head.min(self.idle)
+    }
+
     /// Returns how long WebSockets and event streams may stay open in a stop.
     pub(crate) fn stream_drain(&self) -> Duration {
         self.websocket_drain.unwrap_or(self.drain)

@@ -2,8 +2,8 @@
 //! replicas.
 //!
 //! An operation computes the next history. If that history has a version that is not running, the version starts as a
-//! *candidate*, without traffic. The history is saved once the candidate and its `workers` are healthy, and only then does the traffic move. If
-//! the balancer is killed at any point, it therefore restarts with either the old version or a new version that was healthy. An
+//! *candidate*, without traffic. The history is saved once the candidate and its workers are healthy, and only then does the traffic
+//! move. If the balancer is killed at any point, it therefore restarts with either the old version or a new version that was healthy. An
 //! application has at most one operation at a time.
 
 use super::applications::{Hold, Refusal};

@@ -328,7 +328,7 @@ impl Multiplexer {
 
     /// Returns how long a draining session waits for its first request. After a hot upgrade, that wait keeps no visitor out.
     pub(super) fn first_request_wait(&self) -> Duration {
-        if self.has_termination_signal { LINGER } else { self.options.timeouts.head }
+        if self.has_termination_signal { LINGER } else { self.options.timeouts.first_request() }
     }
 
     pub(super) fn drain_clients(&mut self, cx: &impl Context) {

@@ -230,7 +230,6 @@ impl Pools {
                 app.canary = canary.as_ref().map(|pool| (PoolId(pool.to_native()), share.to_native()));
             }
             ArchivedPoolChange::Expect { is_expected } => self[id].view.set_expecting(*is_expected),
-            // The proxy closes the connections.
             ArchivedPoolChange::Close => {
                 self[id].responses = ResponseCounts::default();
                 let index = core::mem::take(&mut self[id].app);

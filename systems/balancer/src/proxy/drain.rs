@@ -2,7 +2,7 @@
 //!
 //! A request gets its drain timeout, which counts from the start of the stop, or from the request's arrival if that is later. WebSockets
 //! and event streams have a timeout of their own, and are not awaited while visitors are kept out. A request whose time is over continues
-//! for as long as the stop waits for another one.
+//! for as long as its core or its replica waits for another one.
 
 use super::applications::Apps;
 use super::client::{Client, Phase};
@@ -33,7 +33,8 @@ impl Drain {
 struct Activity {
     /// The client's deadline, which moves whenever bytes arrive from the client or the replica.
     deadline: Instant,
-    received_at: Instant,
+    /// When the deadline last moved.
+    advanced_at: Instant,
     reader: Reader,
 }
 
@@ -41,11 +42,11 @@ impl Activity {
     /// Returns when the request last advanced. That may be in the future, because a slow client is still reading from its own buffers.
     fn update(&mut self, conn: ConnId, client: &Client, cx: &impl Context) -> Instant {
         if core::mem::replace(&mut self.deadline, client.deadline) != client.deadline {
-            self.received_at = cx.now();
+            self.advanced_at = cx.now();
         }
         let progress = cx.progress(conn);
         let reads_until = self.reader.look(cx.now(), progress.taken);
-        if progress.is_delivered { self.received_at } else { self.received_at.max(reads_until) }
+        if progress.is_delivered { self.advanced_at } else { self.advanced_at.max(reads_until) }
     }
 }
 
@@ -78,7 +79,11 @@ impl Shutdown {
     /// After a hot upgrade, closing it at once could lose a request that the client is just sending. Closing after a response is safe,
     /// because the response announces it. A first request gets more time, because clients do not repeat it on another connection.
     pub(super) fn idle_time(&self, client: &Client, timeouts: &Timeouts) -> Option<Duration> {
-        (!self.drain.keeps_visitors_out).then_some(if client.is_new { timeouts.head } else { LINGER })
+        (!self.drain.keeps_visitors_out).then_some(if client.is_new {
+            timeouts.first_request()
+        } else {
+            LINGER
+        })
     }
 
     /// Whether the process must keep running for one of its clients. After a hot upgrade, nobody waits for the exit, so the drain timeout
@@ -95,12 +100,13 @@ impl Shutdown {
             let mut drain = self.drain;
             if !drain.keeps_visitors_out && !client.has_stream() {
                 let new =
-                    || Activity { deadline: client.deadline, received_at: now, reader: Reader::default() };
+                    || Activity { deadline: client.deadline, advanced_at: now, reader: Reader::default() };
                 drain.since = self.activities.entry(*conn).or_insert_with(new).update(*conn, client, cx);
             }
-            // The wait for a request's head has its own, short timeout.
-            let awaits_head =
-                client.phase == Phase::Idle && (client.reader.has_begun() || cx.progress(*conn).is_delivered);
+            // The wait for a request's head has its own, short timeout. Only a hot upgrade waits for a head that has not begun.
+            let awaits_head = client.phase == Phase::Idle
+                && (client.reader.has_begun()
+                    || (!drain.keeps_visitors_out && cx.progress(*conn).is_delivered));
             awaits_head || drain.awaits(client, &apps[client.app].config.timeouts, now)
         };
         // Counting visits all clients, so that no progress is noticed late.
