@@ -246,7 +246,12 @@ def test_redis_and_valkey_are_exported(reference):
         reference.program, repl_diskless_sync="yes" if is_diskless else "no", repl_diskless_sync_delay=0
     ) as source:
         expected = fill(source, reference.version >= (7, 4))
-        check_commands(export(source), Server(), expected)
+        if is_diskless:
+            check_commands(export(source), Server(), expected)
+        else:
+            # The snapshot would replace the server's dump.rdb, which only `--rdb` may do.
+            done = subprocess.run([DHT, "export", place(source)], capture_output=True, timeout=WAIT_SECONDS_MAX)
+            assert (done.returncode, done.stdout) == (5, b"") and b"--scan" in done.stderr
         check_commands(export(source, "--scan"), Server(), expected)
         check_file(export(source, "--rdb"), reference.program, expected)
 

@@ -1,7 +1,7 @@
 //! The entity tags (ETags) of compressed responses.
 //!
 //! A strong tag promises the same bytes, so a compressed response needs another tag than its original. A file's tag becomes weak. That would
-//! not do for a replica: a weak tag fails `If-Match`, and could not be told from one that the replica has issued as weak. A replica's tag
+//! not do for a replica: a weak tag fails `If-Match`, and would look like one that the replica has issued as weak. A replica's tag
 //! therefore gets a mark, which is removed from the conditions of later requests.
 
 use crate::rules::HeadEditor;
