@@ -9,6 +9,7 @@ import resource
 import socket
 
 import pytest
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from balancer.other_proxies import nginx
@@ -84,23 +85,57 @@ def test_a_body_without_a_length_is_refused_if_it_cannot_be_buffered(config):
     with serving(config, "--buffer-disk", "1mb") as site:
         assert post(2_000_000) == 413
         until(lambda: not temporary_files(site.balancer), "the refused body to free its space")
-        with site.connect() as other:
-            other.sendall(b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\n" + bytes(700_000))
-            until(lambda: any(size > 600_000 for size in temporary_files(site.balancer)), "the body to be on disk")
-            assert post(900_000) == 503
-            assert site.replica.begun == []
-        until(lambda: post(900_000) == 200, "the space to be free")
+        assert post(1_000_000) == 200
+
+
+@contextlib.contextmanager
+def unfinished_upload(balancer, size):
+    """Sends all of a body but its end, and waits until it is on the disk."""
+    with socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as connection:
+        head = f"POST /unfinished HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n{size:x}\r\n"
+        connection.sendall(head.encode() + text_of(size))
+        until(lambda: any(0 <= size - each < 32_768 for each in temporary_files(balancer)), "the body to be on disk")
+        yield connection
+
+
+@pytest.mark.parametrize("rest", [b"", b"10000\r\n" + bytes(0x10000) + b"\r\n"], ids=["end", "more"])
+def test_the_largest_unfinished_body_gives_way_to_smaller_ones(rest):
+    post = lambda size: site.get("/", method="POST", body=iter([bytes(size)])).status
+    with serving("[app.shop]\nREPLICA", "--buffer-disk", "1mb") as site:
+        with unfinished_upload(site.balancer, 200_000) as small, unfinished_upload(site.balancer, 800_000) as large:
+            assert post(300_000) == 200
+            until(lambda: sum(temporary_files(site.balancer)) <= 200_000, "the largest file to be emptied")
+            large.sendall(b"\r\n" + rest + b"0\r\n\r\n")
+            assert (response_of(large)[0], site.replica.begun) == (503, ["/"])
+            until(lambda: len(temporary_files(site.balancer)) == 1, "the refused body to be closed")
+            assert post(1_000_000) == 503
+            small.sendall(b"\r\n0\r\n\r\n")
+            assert json.loads(response_of(small)[1])["digest"] == hashlib.sha256(text_of(200_000)).hexdigest()
+        until(lambda: not temporary_files(site.balancer), "all space to be free")
+        assert (post(1_040_000), post(1_200_000)) == (200, 413)
+
+
+def test_a_body_with_a_length_leaves_room_for_others():
+    with serving(CONFIG, "--buffer-disk", "1mb") as site, site.connect() as large:
+        large.sendall(b"POST /large HTTP/1.1\r\nHost: a\r\nContent-Length: 5000000\r\n\r\n" + bytes(2_000_000))
+        until(lambda: site.replica.begun == ["/large"], "the body to be streamed")
+        assert site.get("/", method="POST", body=iter([bytes(500_000)])).status == 200
 
 
 @pytest.mark.root
 def test_by_default_an_upload_does_not_fill_a_small_disk(tmp_path):
-    under = ["unshare", "--mount", "sh", "-c", f'mount -t tmpfs -o size=8m none {tmp_path} && exec "$0" "$@"']
+    state = tmp_path / "state"
+    state.mkdir()
+    under = ["unshare", "--mount", "sh", "-c", f'mount -t tmpfs -o size=8m none {state} && exec "$0" "$@"']
     with (
         origin() as replica,
-        Balancer("--replica-address", replica.address, "--state-directory", str(tmp_path), under=under) as balancer,
+        Balancer("--replica-address", replica.address, "--state-directory", str(state), under=under) as balancer,
     ):
         post = lambda size: fetch(balancer.http, "/", method="POST", body=iter([bytes(size)])).status
         assert (post(1_000_000), post(6_000_000)) == (200, 503)
+        until(lambda: not temporary_files(balancer), "the refused body to free its space")
+        with unfinished_upload(balancer, 3_900_000):
+            assert post(2_000_000) == 200
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,7 @@ use crate::access_log::{AccessLogConfig, LogSink};
 use crate::https::Https;
 use crate::routing::Route;
 use crate::rules::Rules;
+use crate::unfinished_bodies::UnfinishedBodies;
 use machine::Address;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -146,6 +147,7 @@ pub struct BufferConfig {
     /// The capacity of the cache of static files.
     pub file_cache: usize,
     pub(crate) request_disk_used: Arc<AtomicU64>,
+    pub(crate) unfinished_bodies: Arc<UnfinishedBodies>,
     pub(crate) response_disk_used: Arc<AtomicU64>,
     pub(crate) response_memory_used: Arc<AtomicUsize>,
     pub(crate) file_store: FileStore,
@@ -158,6 +160,7 @@ impl Default for BufferConfig {
             disk: 0,
             file_cache: 0,
             request_disk_used: Arc::default(),
+            unfinished_bodies: Arc::default(),
             response_disk_used: Arc::default(),
             response_memory_used: Arc::default(),
             file_store: FileStore::default(),

@@ -75,6 +75,7 @@ mod selection;
 mod service;
 mod shortage;
 mod timer;
+mod unfinished_bodies;
 
 pub use access_log::{AccessLogConfig, AccessLogFormat, LogField, LogSink, Sample};
 pub use balancing::hash_ring::{HashPair, HashRing, RING_REPLICAS_MAX};

@@ -113,7 +113,7 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_BUFFER_MEMORY", value_name = "BYTES", value_parser = buffer_memory)]
     pub(super) buffer_memory: Option<usize>,
     /// Disk space for buffered requests and responses, in the state directory. Requests may use this much even if responses already do.
-    /// Further bodies are streamed, but a request body without a length gets status 413 or 503
+    /// Further bodies are streamed, but the largest request body without a length gets status 413 or 503
     #[arg(long, env = "RINGWISE_BUFFER_DISK", default_value = "1gb", value_name = "BYTES", value_parser = values::size)]
     pub(super) buffer_disk: usize,
     /// Memory for small static files and compressed ones, over all cores; 0 turns the cache off [default: 64mb, or at most a sixteenth of

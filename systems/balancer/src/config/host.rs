@@ -29,7 +29,8 @@ pub trait Host: Debug + Send + Sync {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Fails if the file system of a temporary file cannot spare more space for requests or for responses, which already take `_used` bytes.
+    /// Fails with `StorageFull` if the file system of a temporary file cannot spare more space for requests or for responses, which already
+    /// take `_used` bytes.
     fn check_spare_space(&self, _file: &File, _used: u64) -> io::Result<()> {
         Ok(())
     }

@@ -2,7 +2,7 @@
 //!
 //! A short body stays in memory, and a longer one goes to a temporary file. If the disk budget is used up or the disk fails, a request with
 //! a length is sent with the part that has arrived, and the rest is streamed. A request without a length is refused instead, because FastCGI
-//! and many WSGI applications would read its body as empty.
+//! and many WSGI applications would read its body as empty. It first tries to [evict a larger one](crate::unfinished_bodies).
 //!
 //! Without such buffering, an HTTP/2 request still *gathers* a body of moderate size for a moment, so that one system call sends it. Each
 //! further send would wake the replica again, and a response before the last one would cost the connection. The body waits in the stream's
@@ -27,6 +27,9 @@ use std::time::Duration;
 use web::files::FileBody;
 use wire::fastcgi;
 use wire::http::{RequestHead, Version};
+
+const NO_ROOM: &str =
+    "a body without a length does not fit on the disk; see buffer-disk and request-buffering";
 
 /// Reading pauses while this many bytes wait for the previous write.
 const MEMORY_BYTES_MAX: usize = 128 * 1024;
@@ -200,6 +203,7 @@ impl Proxy {
     fn continue_buffering(&mut self, key: RequestKey, cx: &mut impl Context) {
         let (disk_max, host) = (self.spool_disk.bytes_max, self.spool_disk.host.clone());
         let is_complete = self.client_of(key).is_some_and(|client| client.body.is_done());
+        let lacks_length = self.client_of(key).is_some_and(|client| client.is_chunked);
         // Unless the operator has asked for buffering, a visitor must not be able to fill a small disk or a tmpfs.
         let spares_disk =
             self.config_of(key.conn).handling.request_buffering == RequestBuffering::WithoutLength;
@@ -210,11 +214,19 @@ impl Proxy {
             }
             return;
         }
-        let Some(host) = host.filter(|_| spool.reserve(disk_max)) else { return self.end_buffering(key, cx) };
+        let has_room = if lacks_length {
+            spool.reserve(disk_max) || (!is_complete && spool.evict_larger() && spool.reserve(disk_max))
+        } else {
+            // This body is never evicted, so it leaves as much room as it takes. Its rest can be streamed.
+            spool.reserve(disk_max.saturating_sub(spool.length()))
+        };
+        let Some(host) = host.filter(|_| has_room) else { return self.end_buffering(key, cx) };
+        let evicted = core::mem::take(&mut spool.evicted_file);
         let bytes = spool.writing.insert(core::mem::take(&mut spool.tail).into()).clone();
         let (file, offset) = (spool.file.clone(), spool.stored);
         let reserved = spool.total_reserved();
         let write = move || {
+            evicted.upgrade().map_or(Ok(()), |file| file.set_len(0))?;
             let file = file.map_or_else(|| host.temporary_file().map(Arc::new), Ok)?;
             if spares_disk {
                 host.check_spare_space(&file, reserved)?;
@@ -225,23 +237,34 @@ impl Proxy {
     }
 
     pub(super) fn on_spilled(&mut self, key: RequestKey, result: io::Result<Product>, cx: &mut impl Context) {
+        let needs_room =
+            self.client_of(key).is_some_and(|client| client.is_chunked && !client.body.is_done());
         let Some(spool) = self.spool_mut(key) else { return };
         let bytes = spool.writing.take().expect("a write was in progress");
+        if !spool.withdraw() {
+            return self.send_private_error(key.conn, 503, NO_ROOM, cx);
+        }
         match result {
             Ok(Product::File(file)) => {
                 spool.file = Some(file);
                 spool.stored += bytes.len() as u64;
+                if needs_room {
+                    spool.offer();
+                }
                 self.client_of(key).into_iter().for_each(|client| client.resume(key.conn, cx));
                 self.continue_buffering(key, cx);
             }
             Ok(_) => unreachable!("a write produces its file"),
             Err(error) => {
                 spool.tail.splice(..0, bytes.iter().copied());
+                if needs_room && error.kind() == io::ErrorKind::StorageFull && spool.evict_larger() {
+                    return self.continue_buffering(key, cx);
+                }
                 let cause = format!("cannot write a temporary file: {error}");
                 self.log_failure(key.conn, format_args!("a request was not buffered"), &cause, cx);
                 if is_shortage(&error) {
                     cx.runtime_requests().descriptor_reserve(ReserveRequest::Reclaim);
-                    if self.client_of(key).is_some_and(|client| client.is_chunked && !client.body.is_done()) {
+                    if needs_room {
                         return self.send_error_response(key.conn, 503, OUT_OF_RESOURCES, cx);
                     }
                 }
@@ -252,13 +275,13 @@ impl Proxy {
 
     /// Sends the request on, with its whole body or with the part that could be buffered.
     fn end_buffering(&mut self, key: RequestKey, cx: &mut impl Context) {
-        let Some(length) = self.spool_mut(key).map(|spool| spool.length()) else { return };
+        let Some(spool) = self.spool_mut(key) else { return };
+        let length = spool.length();
+        let is_evicted = !spool.withdraw();
         let Some(client) = self.client_of(key) else { return };
-        if client.is_chunked && !client.body.is_done() {
+        if is_evicted || (client.is_chunked && !client.body.is_done()) {
             let status = if length > self.spool_disk.bytes_max { 413 } else { 503 };
-            let cause =
-                "a body without a length does not fit on the disk; see buffer-disk and request-buffering";
-            return self.send_private_error(key.conn, status, cause, cx);
+            return self.send_private_error(key.conn, status, NO_ROOM, cx);
         }
         if core::mem::take(&mut client.is_chunked) {
             let mut head = HeadEditor::new(&mut client.buffer);

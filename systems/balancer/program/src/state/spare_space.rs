@@ -17,13 +17,14 @@ static MEMORY_MAX: LazyLock<u64> =
 pub(super) fn check(file: &File, used: u64) -> io::Result<()> {
     let Ok(disk) = rustix::fs::fstatfs(file) else { return Ok(()) };
     if disk.f_type == nix::libc::TMPFS_MAGIC && used > *MEMORY_MAX / MEMORY_PARTS {
-        return Err(io::Error::other(
+        return Err(io::Error::new(
+            io::ErrorKind::StorageFull,
             "it would take too much of the container's memory; put state-directory on a disk",
         ));
     }
     // A file system without a fixed size reports no blocks.
     if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_bsize as u64) < used.min(RESERVE_MAX) {
-        return Err(io::Error::other("the disk is nearly full"));
+        return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"));
     }
     Ok(())
 }

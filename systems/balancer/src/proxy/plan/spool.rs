@@ -2,10 +2,11 @@
 
 use super::transfer::FileTransfer;
 use crate::config::{Config, Host};
+use crate::unfinished_bodies::{Entry, UnfinishedBodies};
 use machine::Blob;
 use std::fs::File;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
 /// A body is moved to its file whenever this many bytes are in memory.
 const SPILL_BYTES: usize = 32 * 1024;
@@ -25,13 +26,19 @@ pub(crate) struct SpoolDisk {
     response_bytes: Arc<AtomicU64>,
 }
 
-/// The bytes in the request files of all cores.
+/// The request files of all cores.
 #[derive(Debug)]
-struct Usage(Arc<AtomicU64>);
+struct Usage {
+    bytes: Arc<AtomicU64>,
+    unfinished: Arc<UnfinishedBodies>,
+}
 
 impl SpoolDisk {
     pub(crate) fn new(config: &Config) -> Self {
-        let usage = Arc::new(Usage(config.buffers.request_disk_used.clone()));
+        let usage = Arc::new(Usage {
+            bytes: config.buffers.request_disk_used.clone(),
+            unfinished: config.buffers.unfinished_bodies.clone(),
+        });
         let response_bytes = config.buffers.response_disk_used.clone();
         Self { host: config.host.clone(), bytes_max: config.buffers.disk, usage, response_bytes }
     }
@@ -43,7 +50,7 @@ impl SpoolDisk {
     /// Returns the part of the budget that requests leave to responses. Requests ignore the files of responses, because a response can
     /// always be streamed, whereas a request may fail without its file.
     pub(crate) fn response_bytes_max(&self) -> u64 {
-        self.bytes_max.saturating_sub(self.usage.0.load(Relaxed))
+        self.bytes_max.saturating_sub(self.usage.bytes.load(Relaxed))
     }
 
     pub(crate) fn new_response_reservation(&self) -> Reservation {
@@ -58,7 +65,9 @@ impl SpoolDisk {
             writing: None,
             tail: Vec::new(),
             sending: None,
-            reservation: Reservation { bytes: 0, total: usage.0.clone() },
+            reservation: Reservation { bytes: 0, total: usage.bytes.clone() },
+            entry: None,
+            evicted_file: Weak::new(),
             usage,
         }
     }
@@ -73,7 +82,11 @@ pub(crate) struct Spool {
     pub(crate) tail: Vec<u8>,
     /// The state of the current attempt to send the body.
     pub(crate) sending: Option<FileTransfer>,
+    /// The file of another body that this one has evicted. The next write empties it.
+    pub(crate) evicted_file: Weak<File>,
     reservation: Reservation,
+    /// It is set while other bodies may evict this one.
+    entry: Option<Entry>,
     usage: Arc<Usage>,
 }
 
@@ -96,7 +109,38 @@ impl Spool {
 
     /// Reserves disk space for the tail. Returns false if all files together would then exceed `bytes_max`.
     pub(crate) fn reserve(&mut self, bytes_max: u64) -> bool {
-        self.reservation.grow(self.tail.len() as u64, bytes_max)
+        self.reservation.grow(self.length() - self.reservation.bytes, bytes_max)
+    }
+
+    /// Frees the space of the largest unfinished body. Returns false if none is larger than this one.
+    pub(crate) fn evict_larger(&mut self) -> bool {
+        let Some((entry, file)) = self.usage.unfinished.evict_larger_than(self.length()) else {
+            return false;
+        };
+        self.usage.bytes.fetch_sub(entry.bytes, Relaxed);
+        self.evicted_file = file;
+        true
+    }
+
+    /// Lets smaller bodies evict this one, until the next call of [`withdraw`](Self::withdraw).
+    pub(crate) fn offer(&mut self) {
+        assert!(self.entry.is_none(), "a body has one entry");
+        self.entry =
+            self.file.as_ref().map(|file| self.usage.unfinished.insert(self.stored, Arc::downgrade(file)));
+    }
+
+    /// Ends an [`offer`](Self::offer). Returns false if the body has been evicted. Its bytes are then lost, and its request must fail.
+    #[must_use]
+    pub(crate) fn withdraw(&mut self) -> bool {
+        let evicted = self.entry.take().filter(|entry| !self.usage.unfinished.remove(*entry));
+        self.reservation.bytes -= evicted.map_or(0, |entry| entry.bytes);
+        evicted.is_none()
+    }
+}
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        let _ = self.withdraw();
     }
 }
 
