@@ -102,7 +102,7 @@ def tokens(folder, numbers):
 
 def variables(_, numbers):
     """Needs `environment`. Each rule causes a warning, in which the values must be concealed."""
-    rules = key("request-header", "X-@: ${LARGE_@} ${unset_@}", numbers)
+    rules = key("request-header", "X-@: ${LARGE_@} $unknown_@", numbers)
     long_rule = "".join(f"${{LARGE_{number}}}" for number in numbers)
     return "", app("variables", f'{rules}response-header = "~X-Long: {long_rule} -> b"')
 

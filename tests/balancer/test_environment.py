@@ -1,5 +1,8 @@
 """Tests environment variables in the configuration file."""
 
+import json
+import re
+
 import pytest
 
 from balancer.routed import configured, origin, serving
@@ -14,7 +17,7 @@ def test_variables_are_inserted_as_text(monkeypatch):
         [app.shop]
         host = "${SITE_HOSTS}"
         replica-address = "${SITE_URL}"
-        request-header = ["X-A: ${SITE_TEXT}", "X-B: ${SITE_EMPTY:-b}${SITE_EMPTY-c}", "X-C: ${a:-b} p$${x9"]
+        request-header = ["X-A: ${SITE_TEXT}", "X-B: ${SITE_EMPTY:-b}${SITE_EMPTY-c}"]
         route = [
             { path = "/config.js", body = "${SITE_URL} ${env:SITE_URL}" },
             { header = "X-Key: ^${SITE_KEY}$", rewrite = "/b?k=${SITE_KEY}" },
@@ -38,19 +41,44 @@ def test_variables_are_inserted_as_text(monkeypatch):
             headers = site.seen("/", {"Host": "b"})["headers"]
             assert [headers.get(name) for name in ["x-a", "x-b", "via"]] == [AWKWARD, "b", None]
             assert site.get("/config.js", {"Host": "a"}).body.decode() == "${SITE_URL} ${env:SITE_URL}"
-            assert headers["x-c"] == "${a:-b} p$${x9"
             targets = [site.seen("/", {"Host": "a", "X-Key": key})["target"] for key in ["a.b+c", "aXbbc"]]
             assert targets == ["/b?k=a%2Eb%2Bc", "/"]
-            assert "request-header keeps ${" in site.run("status")
 
 
-def test_commands_and_malformed_references_keep_their_meaning(monkeypatch):
+COMMAND_KEYS = ["replica-command", "worker-command", "release-command"]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "sh -c 'exec server ${PORT} ${SITE_UNSET%a} $${A}'",
+        '/bin/bash -ec "${SITE_UNSET}"',
+        'su shop -c "exec server $PORT"',
+        "env java '--server.port=${PORT}' pa$WORD $2y$10$ABC",
+    ],
+)
+def test_a_script_or_a_quoted_argument_keeps_its_variables(command, monkeypatch):
     monkeypatch.setenv("PORT", "1")
-    command = "sh -c 'exec server ${PORT} ${SITE_UNSET%a} $${A}'"
-    keys = "".join(f'{kind}-command = "{command}"\n' for kind in ["replica", "worker", "release"])
-    with configured(f'access-log = "${{site}}.log"\n[app.shop]\n{keys}health-path = "/${{"') as site:
-        output = site.run("check")
-        assert f"`{command}`" in output and "access-log keeps ${" in output and "health-path keeps ${" in output
+    with configured("[app.shop]\n" + "".join(f"{key} = {json.dumps(command)}\n" for key in COMMAND_KEYS)) as site:
+        assert re.search(r"\$\{?(PORT|SITE_UNSET)", site.run("check"))
+
+
+@pytest.mark.parametrize("key", COMMAND_KEYS)
+def test_a_variable_that_no_shell_would_expand_is_refused(key, monkeypatch):
+    monkeypatch.setenv("SITE_SET", "1")
+    commands = ["env --key ${SITE_UNSET}", "env --key=$SITE_SET", 'env "it\'s ${SITE_SET:=a}"', "env -c ${SITE_SET}"]
+    for command in [*commands, "sh start.sh ${SITE_SET}", "sh -c 'exec $0' ${SITE_SET}"]:
+        with configured(f"[app.shop]\n{key} = {json.dumps(command)}") as site:
+            output = site.run("check", status=2)
+            assert "(line 3)" in output and "would stay as text" in output
+
+
+@pytest.mark.parametrize("reference", ["${SITE_SET:=a}", "${site_set}", "${SITE_SET", "${SITE_A:-${SITE_SET}}", "${}"])
+def test_a_malformed_reference_is_refused(reference, monkeypatch):
+    monkeypatch.setenv("SITE_SET", "1")
+    with configured(f'[app.shop]\nREPLICA\nrequest-header = "X-Key: hunter2{reference}"') as site:
+        output = site.run("check", status=2)
+        assert "(line 4)" in output and "in capitals" in output and "hunter2" not in output
 
 
 @pytest.mark.parametrize(

@@ -361,7 +361,7 @@ def test_a_warning_ends_with_its_remedy(config, warning, remedy):
         ("request-header = 'A: $request_id'", 0, "(line 2): request-header has no variable $request_id"),
         ("[app.a]\nREPLICA\nhost = '_'", 0, "omit the key to match every host"),
         ("[app.a]\nREPLICA\ninternal = true\nbody-max = 1", 0, "body-max has no effect"),
-        ("replica-command = 'sleep ${TIME}'", 0, "no shell runs replica-command"),
+        ("replica-command = 'sleep $time'", 0, "no shell runs replica-command"),
         ("proxy_pass = 'http://a'", 2, "use replica-address"),
         ("port = ${PORT}", 2, "in quotes"),
         ("port\u00a0= 1", 2, "no-break space"),

@@ -61,8 +61,8 @@ def test_options_that_the_mode_ignores_cause_a_warning(site):
 def test_roles_run_separately_without_a_data_directory(site):
     server = site.redis()
     config = site.folder / "faas.toml"
-    config.write_text(f"store = 'redis://{server.at}/3'")
-    home = {"XDG_STATE_HOME": str(site.folder / "state")}
+    config.write_text("store = 'redis://${STORE_ADDRESS}/3'")
+    home = {"XDG_STATE_HOME": str(site.folder / "state"), "STORE_ADDRESS": str(server.at)}
     api = site.serve("--config", config, "--no-dispatcher", **home)
     body = {"name": "abs", "payload": pickled(abs), "queue": "gpu"}
     task = api.execute(api.post("/register_function", json=body).json()["function_id"], -1)

@@ -222,7 +222,7 @@ pub fn run_edited<T: Parser>(
     };
     match result {
         Ok(()) => std::process::exit(0),
-        Err(why) if name == config_file::PROGRAM_WITH_SECTIONS => {
+        Err(why) if environment::PROGRAMS.contains(&name) => {
             fatal::exit(ExitError { sentence: environment::explain(&why.sentence), ..why })
         }
         Err(why) => fatal::exit(why),

@@ -46,6 +46,10 @@ pub(super) fn with_file(
                 format!("{key} must be a plain value or a list; a section begins with [app.NAME]"),
             ));
         }
+    }
+    if let Ok(table) = &mut table
+        && environment::PROGRAMS.contains(&command.get_name())
+    {
         environment::expand_table(table).map_err(|(key, why)| invalid_at(lines.of([&*key]), why))?;
     }
     let is_redis = redis_conf::is_for(&command);

@@ -1,8 +1,8 @@
-//! Inserts environment variables into the balancer's configuration file, in the syntax of Docker Compose.
+//! Inserts environment variables into the configuration files of `balancer` and `faas`, in the syntax of Docker Compose.
 //!
 //! Strings are expanded after the file has been parsed, and inserted text is never expanded again, so a variable cannot add a setting.
-//! A reference without a value is an error. An empty string would turn off a guard such as `basic-auth-file`, and the reference's own text
-//! would be a secret that everybody knows.
+//! A malformed reference, or one without a value, is an error. An empty string would turn off a guard such as `basic-auth-file`, and the
+//! reference's own text would be a secret that everybody knows.
 
 use super::redis_conf::plain_name;
 use std::collections::BTreeMap;
@@ -10,6 +10,13 @@ use std::ffi::{OsStr, OsString};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{LazyLock, Mutex, PoisonError};
+
+/// The programs whose files may refer to variables.
+pub(super) const PROGRAMS: [&str; 2] = ["balancer", "faas"];
+
+/// The name is in small letters, because [`explain`] takes one in capitals for an unset variable. The text is not quoted, because it may be
+/// a password.
+const MALFORMED: &str = "a `${` must begin ${name} or ${name:-default}, with the name in capitals";
 
 /// A shorter value occurs in messages by chance, so it is concealed only where it is quoted.
 const DISTINCTIVE_LENGTH: usize = 4;
@@ -61,7 +68,7 @@ fn may_hold_script(key: &str) -> bool {
 /// Expands the strings and lists of a table, but not its inner tables.
 ///
 /// # Errors
-/// Returns the key and a message for the first reference without a value. A [client](read_as_client) keeps such a reference as text.
+/// Returns the key and a message for the first reference that is malformed or has no value. A [client](read_as_client) keeps it as text.
 pub(super) fn expand_table(table: &mut toml::Table) -> Result<(), (String, String)> {
     for (key, value) in table {
         let key = plain_name(key);
@@ -72,8 +79,8 @@ pub(super) fn expand_table(table: &mut toml::Table) -> Result<(), (String, Strin
         };
         for item in items {
             if let toml::Value::String(text) = item {
-                if let Some(cause) = unset(text).filter(|_| !IS_CLIENT.load(Relaxed)) {
-                    let message = format!("{key}: {cause}; set it, or give it a default after `:-`");
+                if let Some(fault) = fault(text).filter(|_| !IS_CLIENT.load(Relaxed)) {
+                    let message = format!("{key}: {fault}");
                     return Err((key, message));
                 }
                 *text = expand(&key, text);
@@ -81,6 +88,13 @@ pub(super) fn expand_table(table: &mut toml::Table) -> Result<(), (String, Strin
         }
     }
     Ok(())
+}
+
+fn fault(text: &str) -> Option<String> {
+    if text.split("${").skip(1).any(|part| Reference::parse(part).is_none()) {
+        return Some(MALFORMED.into());
+    }
+    unset(text).map(|cause| format!("{cause}; set it, or give it a default after `:-`"))
 }
 
 fn expand(key: &str, text: &str) -> String {
@@ -199,18 +213,6 @@ fn unset(text: &str) -> Option<String> {
 pub fn explain(error: &str) -> String {
     let error = conceal(error);
     unset(&error).map(|cause| format!("{error}; {cause}")).unwrap_or(error)
-}
-
-/// Returns a warning if a `${` in the file's text for `key` does not begin a reference.
-#[must_use]
-pub fn warning(key: &str, text: &str) -> Option<String> {
-    if may_hold_script(key) {
-        return None;
-    }
-    let is_malformed = text.split("${").skip(1).any(|part| Reference::parse(part).is_none());
-    is_malformed.then(|| {
-        format!("{key} keeps ${{…}} as text, because a variable is written as ${{NAME}} or ${{NAME:-default}}, in capitals")
-    })
 }
 
 /// Declares that this process reads the file only to find the admin port, so it does not need the server's other variables.

@@ -1,9 +1,10 @@
 //! Builds the balancer's configuration from the options of `balancer serve`, and rejects options that conflict.
 
 use super::access_log;
+use super::command_line::words;
 use super::container_cleanup::LABEL;
 use super::handling_options::{Replicas, default_buffer_memory, default_file_cache};
-use super::option_values::{KeyOption, NEVER, words};
+use super::option_values::{KeyOption, NEVER};
 use super::options::{DEMO_REPLICAS, DriverName, HeaderOptions, Protocol, Serve};
 use super::state::State;
 use super::stop_times::{QUEUE, StopTimes};

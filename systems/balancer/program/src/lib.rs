@@ -6,6 +6,7 @@ mod access_log;
 mod acme;
 mod applications;
 mod check;
+mod command_line;
 mod command_options;
 mod commands;
 mod config;

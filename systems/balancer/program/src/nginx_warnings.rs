@@ -3,7 +3,6 @@
 use super::options::{Protocol, RouteSection, Section, Serve};
 use super::routes::ACCESS_KEYS;
 use balancer::{Config, EarlierRoutes, Handling, HeaderRule};
-use cli::options::environment;
 use cli::options::sections::Place;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -68,15 +67,13 @@ pub(super) fn mistakes(args: &Serve) -> Vec<String> {
 fn in_texts(place: &Place) -> impl Iterator<Item = String> {
     let mut set_headers = BTreeSet::new();
     place.texts().filter_map(move |(key, text)| {
-        let why = environment::warning(key, text).or_else(|| balancer::foreign_syntax(key, text)).or_else(
-            || {
-                let (name, _) = text.split_once(':')?;
-                let sets_header = key.ends_with("-header") && text.starts_with(char::is_alphabetic);
-                (sets_header && !set_headers.insert((key, name.to_ascii_lowercase()))).then(|| {
-                    format!("the second rule for {name} replaces the first; write `+{name}` to send both")
-                })
-            },
-        )?;
+        let why = balancer::foreign_syntax(key, text).or_else(|| {
+            let (name, _) = text.split_once(':')?;
+            let sets_header = key.ends_with("-header") && text.starts_with(char::is_alphabetic);
+            (sets_header && !set_headers.insert((key, name.to_ascii_lowercase()))).then(|| {
+                format!("the second rule for {name} replaces the first; write `+{name}` to send both")
+            })
+        })?;
         Some(place.error_at(key, &why).sentence)
     })
 }

@@ -203,26 +203,6 @@ pub(super) fn statuses(text: &str) -> Result<Statuses, String> {
         .ok_or_else(|| format!("{text:?} is not a status, a range such as 200-399, or a list of these"))
 }
 
-/// Like [`words`], but refuses the operators of a shell, which would silently become arguments.
-pub(super) fn shell_free_words(text: &str) -> Result<Vec<Box<str>>, String> {
-    let words = words(text)?;
-    match words.iter().find(|word| matches!(&***word, "&&" | "||" | "|" | ">" | ">>" | "&")) {
-        Some(operator) => {
-            Err(format!("no shell runs the command, so {operator} has no effect: write sh -c '…'"))
-        }
-        None => Ok(words),
-    }
-}
-
-/// Splits a command line at whitespace outside quotes. No shell interprets the command, so `\` and `#` are ordinary characters.
-pub(super) fn words(text: &str) -> Result<Vec<Box<str>>, String> {
-    match wire::split_words(text) {
-        None => Err(format!("{text:?} has an unterminated quote")),
-        Some(words) if words.is_empty() => Err("the command of a replica is empty".into()),
-        Some(words) => Ok(words.into_iter().map(Into::into).collect()),
-    }
-}
-
 /// Reads either a network such as `10.0.0.0/8`, or a single host in a form that [`values::host`] accepts.
 pub(super) fn network(text: &str) -> Result<Network, String> {
     let Some((ip, prefix)) = text.split_once('/') else { return values::host(text).map(Network::from) };
@@ -233,21 +213,6 @@ pub(super) fn network(text: &str) -> Result<Network, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_command_is_split_at_spaces_outside_quotes() {
-        let check = |text: &str, expected: &[&str]| {
-            let found = words(text).expect("the command is valid");
-            assert_eq!(found.iter().map(|word| &**word).collect::<Vec<_>>(), expected, "{text}");
-        };
-        check("python3 -m http.server {port}", &["python3", "-m", "http.server", "{port}"]);
-        check("sh -c 'exec a  \"b\"' \"\" x", &["sh", "-c", "exec a  \"b\"", "", "x"]);
-        check(
-            r#"app --match \d+ --color #fff "\$x""#,
-            &["app", "--match", r"\d+", "--color", "#fff", r"\$x"],
-        );
-        assert!(words("  ").is_err() && words("a 'b").is_err());
-    }
 
     #[test]
     fn valid_values_parse_and_invalid_ones_are_refused() {

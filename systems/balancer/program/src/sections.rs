@@ -1,8 +1,9 @@
 //! Reads the `[app.NAME]` sections of the configuration file and of its includes, and checks that their routes are unambiguous.
 
+use super::command_line::shell_free_words;
 use super::handling_options::HandlingOptions;
 use super::includes;
-use super::option_values::{route_host, route_path, shell_free_words, user_name};
+use super::option_values::{route_host, route_path, user_name};
 use super::options::{
     DriverName, HeaderOptions, HealthOptions, Protocol, ReplicaOptions, RouteSection, Section, Serve,
     TimeoutOptions,
