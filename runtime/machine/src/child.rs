@@ -29,7 +29,7 @@ pub struct Command {
     /// Stops the child unless its core keeps renewing a lease.
     #[doc(hidden)]
     pub lease: Option<ChildLease>,
-    /// The directory and the files of an [isolated](Limit::Isolated) child.
+    /// The directory and the files of an [isolated](Limit::Isolated) child, or the hidden paths of another.
     #[doc(hidden)]
     pub sandbox: Sandbox,
 }
@@ -64,7 +64,7 @@ pub struct ChildLease {
     pub grace: Duration,
 }
 
-/// The directory and the files of an [isolated](Limit::Isolated) child.
+/// The directory and the files of an [isolated](Limit::Isolated) child, and the paths that any other child must not see.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Sandbox {
     /// How the child's private directory relates to [`Command::dir`].
@@ -73,6 +73,9 @@ pub struct Sandbox {
     pub files: Vec<(Box<str>, Box<str>)>,
     /// The working directory, or `None` for the private directory. A leading `~` means the child's `HOME`.
     pub working_directory: Option<Box<str>>,
+    /// Absolute paths to hide from a child that is neither isolated nor run as another user. It cannot open such a file, and finds such
+    /// a directory empty. Missing paths are skipped. The child does not start if the machine cannot hide the others.
+    pub hidden: Vec<Box<str>>,
 }
 
 /// How the private directory of an isolated child relates to [`Command::dir`].

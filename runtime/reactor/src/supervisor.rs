@@ -21,6 +21,7 @@ mod core_io;
 mod descriptors;
 mod exec;
 mod group_stop;
+mod hidden_paths;
 mod inbox;
 mod isolation;
 mod lease;
@@ -35,6 +36,7 @@ mod spawn;
 mod spawn_options;
 
 pub use client::{ChildUpdate, SupervisorClient};
+pub use hidden_paths::check_hiding;
 pub use isolation::Isolation;
 pub use memory_group::MemoryGroups;
 

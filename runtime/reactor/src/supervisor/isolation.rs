@@ -45,9 +45,11 @@ const SMALL_BYTES_MAX: u64 = 128 * 1024;
 pub struct Isolation {
     hidden: Vec<CString>,
     first_user: Option<u32>,
-    /// The files in /proc that a non-root user must write to set up a user namespace, each with the text to write.
-    identity: Vec<(&'static CStr, String)>,
+    identity: Identity,
 }
+
+/// The files in /proc that set up a user namespace, each with the text to write. The list is empty for root, which needs no such namespace.
+pub(super) type Identity = Vec<(&'static CStr, String)>;
 
 impl Isolation {
     /// Creates a sandbox in which the `hidden` paths appear empty.
@@ -62,14 +64,7 @@ impl Isolation {
     /// # Errors
     /// Fails if a path does not exist.
     pub fn new(hidden: &[PathBuf]) -> io::Result<Self> {
-        // SAFETY: these calls have no preconditions.
-        let (user, group) = unsafe { (libc::geteuid(), libc::getegid()) };
-        let is_root = user == 0;
-        let identity = vec![
-            (c"/proc/self/setgroups", "deny".to_owned()),
-            (c"/proc/self/uid_map", format!("{user} {user} 1")),
-            (c"/proc/self/gid_map", format!("{group} {group} 1")),
-        ];
+        let is_root = own_user() == 0;
         let mut paths = Vec::new();
         for path in hidden {
             let mode = path.metadata()?.mode();
@@ -80,7 +75,7 @@ impl Isolation {
         Ok(Self {
             hidden: paths,
             first_user: is_root.then(|| FIRST_USER + std::process::id() % RANGES * USERS),
-            identity: if is_root { Vec::new() } else { identity },
+            identity: own_identity(),
         })
     }
 
@@ -103,25 +98,7 @@ impl Isolation {
     /// # Errors
     /// Returns the kernel's error if the sandbox cannot be entered.
     pub fn tried(self) -> io::Result<Self> {
-        let user = self.user(0);
-        let mut status = 0;
-        // SAFETY: there is only one thread, the child only makes system calls and exits, and `waitpid` writes one
-        // `int`.
-        unsafe {
-            let child = check(libc::fork())?;
-            if child == 0 {
-                let failed = self.enter(user).err().and_then(|error| error.raw_os_error());
-                libc::_exit(failed.unwrap_or(0));
-            }
-            check(libc::waitpid(child, &raw mut status, 0))?;
-        }
-        match (libc::WIFEXITED(status), libc::WEXITSTATUS(status)) {
-            (true, 0) => Ok(self),
-            (true, code) => Err(io::Error::from_raw_os_error(code)),
-            (false, _) => Err(io::Error::other(
-                "a system call filter killed the process that tried to enter the sandbox",
-            )),
-        }
+        try_in_child(|| self.enter(self.user(0))).map(|()| self)
     }
 
     /// Returns the user ID for the child with sequence number `count`, if children have their own users.
@@ -149,20 +126,59 @@ impl Isolation {
     /// namespace, it lacks the privilege to unmount. If it creates a new namespace to gain that privilege, the kernel
     /// locks the mounts that the new namespace inherits.
     fn hide(&self) -> io::Result<()> {
-        let own_user = if self.identity.is_empty() { 0 } else { libc::CLONE_NEWUSER };
-        // SAFETY: plain system calls whose string arguments outlive them.
-        unsafe {
-            check(libc::unshare(libc::CLONE_NEWNS | own_user))?;
-            for (file, text) in &self.identity {
-                let file = check(libc::open(file.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC))?;
-                let written = libc::write(file, text.as_ptr().cast(), text.len());
-                check(written as libc::c_int)?;
-                libc::close(file);
-            }
-            let (none, all) = (std::ptr::null(), libc::MS_REC | libc::MS_PRIVATE);
-            check(libc::mount(none, c"/".as_ptr(), none, all, none.cast()))?;
-        }
+        enter_mount_namespace(&self.identity, libc::MS_PRIVATE)?;
         self.hidden.iter().try_for_each(|path| cover(path))
+    }
+}
+
+pub(super) fn own_identity() -> Identity {
+    // SAFETY: these calls have no preconditions.
+    let (user, group) = unsafe { (libc::geteuid(), libc::getegid()) };
+    if user == 0 {
+        return Vec::new();
+    }
+    vec![
+        (c"/proc/self/setgroups", "deny".to_owned()),
+        (c"/proc/self/uid_map", format!("{user} {user} 1")),
+        (c"/proc/self/gid_map", format!("{group} {group} 1")),
+    ]
+}
+
+/// Gives this process a mount namespace of its own, in which all mounts have the given `propagation`.
+pub(super) fn enter_mount_namespace(identity: &Identity, propagation: libc::c_ulong) -> io::Result<()> {
+    let own_user = if identity.is_empty() { 0 } else { libc::CLONE_NEWUSER };
+    // SAFETY: plain system calls whose string arguments outlive them.
+    unsafe {
+        check(libc::unshare(libc::CLONE_NEWNS | own_user))?;
+        for (file, text) in identity {
+            let file = check(libc::open(file.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC))?;
+            let written = libc::write(file, text.as_ptr().cast(), text.len());
+            check(written as libc::c_int)?;
+            libc::close(file);
+        }
+        let none = std::ptr::null();
+        check(libc::mount(none, c"/".as_ptr(), none, libc::MS_REC | propagation, none.cast())).map(drop)
+    }
+}
+
+/// Calls `enter`, which may only make system calls, in a short-lived child process, and returns its error.
+pub(super) fn try_in_child(enter: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let mut status = 0;
+    // SAFETY: the child only makes system calls and exits, and `waitpid` writes one `int`.
+    unsafe {
+        let child = check(libc::fork())?;
+        if child == 0 {
+            let failed = enter().err().and_then(|error| error.raw_os_error());
+            libc::_exit(failed.unwrap_or(0));
+        }
+        check(libc::waitpid(child, &raw mut status, 0))?;
+    }
+    match (libc::WIFEXITED(status), libc::WEXITSTATUS(status)) {
+        (true, 0) => Ok(()),
+        (true, code) => Err(io::Error::from_raw_os_error(code)),
+        (false, _) => {
+            Err(io::Error::other("a system call filter killed the process that tried to enter the sandbox"))
+        }
     }
 }
 
@@ -194,7 +210,7 @@ pub(super) fn chown_pipes(user: u32) -> io::Result<()> {
 }
 
 /// Hides `path` by mounting an empty directory over a directory, or an empty file over a file.
-fn cover(path: &CStr) -> io::Result<()> {
+pub(super) fn cover(path: &CStr) -> io::Result<()> {
     let (nothing, size) = (c"/dev/null".as_ptr(), c"size=4k,mode=0555".as_ptr());
     // SAFETY: plain system calls whose string arguments outlive them.
     let covered = unsafe {

@@ -5,6 +5,7 @@
 use super::accounts::{Account, own_user};
 use super::descriptors;
 use super::exec::Exec;
+use super::hidden_paths::HiddenPaths;
 use super::isolation::{
     Isolation, chown_pipes, prepare_folder, remove_folder, world_accessible_path, write_files,
 };
@@ -219,6 +220,7 @@ fn prepare(
     let directory = directory.map(|path| expand(path, &prepared)).transpose()?;
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
+    let hidden = HiddenPaths::find(&command.sandbox.hidden).filter(|_| !has_tree && user.is_none());
     let supervisor = std::process::id().cast_signed();
     let begin = move |parent| {
         if let Some(group) = &group {
@@ -227,6 +229,7 @@ fn prepare(
         }
         // Enter the sandbox before `become_child` sets PR_SET_PDEATHSIG, because changing the user clears that setting.
         place.isolation.as_ref().map_or(Ok(()), |isolation| isolation.enter(place.user))?;
+        hidden.as_ref().map_or(Ok(()), HiddenPaths::enter)?;
         if let Some(account) = &place.account {
             if has_tree && own_user() == 0 {
                 chown_pipes(account.user)?;

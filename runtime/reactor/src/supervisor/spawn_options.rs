@@ -9,6 +9,7 @@ const DIRECTORY: &str = "==directory";
 const DISCARD: &str = "==discard";
 const EXTENSION: &str = "==extension";
 const GROUP_STOP: &str = "==group-stop";
+const HIDDEN: &str = "==hidden";
 const LEASE: &str = "==lease";
 const OUTPUT: &str = "==output";
 const PREPARED: &str = "==prepared";
@@ -35,6 +36,9 @@ pub(super) fn pack(command: &Command) -> Command {
     }
     if let Some(directory) = &command.sandbox.working_directory {
         add(DIRECTORY, directory);
+    }
+    for path in &command.sandbox.hidden {
+        add(HIDDEN, path);
     }
     match command.sandbox.directory {
         PrivateDirectory::Temporary => {}
@@ -69,6 +73,7 @@ pub(super) fn unpack(mut command: Command) -> Option<Command> {
     for (name, value) in entries {
         match &*name {
             DIRECTORY => command.sandbox.working_directory = Some(value),
+            HIDDEN => command.sandbox.hidden.push(value),
             PREPARED => command.sandbox.directory = PrivateDirectory::Prepared { owner: value.parse().ok() },
             DISCARD => command.sandbox.directory = PrivateDirectory::Discard,
             LEASE => command.lease = Some(ChildLease { grace: millis(&value)?, extension: Duration::ZERO }),
@@ -125,7 +130,12 @@ mod tests {
                     extension: Duration::from_secs(2),
                     grace: Duration::from_millis(5),
                 }),
-                sandbox: Sandbox { directory, files, working_directory: Some("~/work".into()) },
+                sandbox: Sandbox {
+                    directory,
+                    files,
+                    working_directory: Some("~/work".into()),
+                    hidden: vec!["/a".into(), "/b".into()],
+                },
                 ..Command::default()
             };
             assert_eq!(unpack(pack(&command)), Some(command));

@@ -30,7 +30,7 @@ pub(super) const HELP: Help = Help {
             headings: &[
                 (
                     "Replicas",
-                    "driver replica-* start-batch stop-signal resolve-interval fastcgi-* state-directory",
+                    "driver replica-* start-batch stop-signal resolve-interval fastcgi-* state-directory hide-keys",
                 ),
                 ("Balancing", "ring key load-factor slow-start cookie-* slots512-pair"),
                 ("Health checks", "health-* max-fail restart-after eject-*"),

@@ -27,6 +27,7 @@ mod reload;
 mod route_options;
 mod routes;
 mod rule_options;
+mod secrets;
 mod sections;
 mod state;
 mod status;
@@ -113,6 +114,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
             reactor::with_privilege_in_supervisor(|| ProcessSupervisor::fork_with_cleanup(count, last_act))?
         }
     };
+    secrets::try_hiding();
     doctor::before_start(count, CLIENTS)?;
     let addresses = handover.as_mut().map(UpgradeHandover::listen_addresses).unwrap_or_default();
     let mut ports = Ports::with(common, addresses)
@@ -150,6 +152,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     let credentials = ports.credentials().expect("`secure` has loaded the credentials");
     let certificate_plan = args.certificate_plan(&credentials)?;
     certificate_plan.create_store()?;
+    args.prepare_hiding();
     let certificates = CertificateManager::new(managed, credentials, secure.unwrap_or(traffic).port())?;
     config.https = certificates.apply(certificate_plan);
     let proxy_protocol = ProxyProtocol::new(args).map(Arc::new);

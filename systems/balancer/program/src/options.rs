@@ -139,6 +139,10 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_HTTPS_REDIRECT", value_name = "on|off", hide_possible_values = true,
           value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) https_redirect: Option<bool>,
+    /// Hide the balancer's tokens, private keys and saved versions from processes that run as its user, if the machine allows it
+    #[arg(long, env = "RINGWISE_HIDE_KEYS", default_value = "on", action = ArgAction::Set, value_name = "on|off",
+          hide_possible_values = true, value_parser = clap::builder::BoolishValueParser::new())]
+    pub(super) hide_keys: bool,
     /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this. An application's
     /// section can set its own --tls-ca, --tls-server-name and --tls-client-cert
     #[arg(long, env = "RINGWISE_REPLICA_TLS")]

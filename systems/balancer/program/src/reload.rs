@@ -166,6 +166,7 @@ impl Reloader {
         }
         config.logs.access = args.access_log()?;
         plan.create_store()?;
+        args.prepare_hiding();
         self.certificates.replace_files(tls_config)?;
         config.https = self.certificates.apply(plan);
         self.proxy_protocol.iter().for_each(|protocol| protocol.reload(&args));

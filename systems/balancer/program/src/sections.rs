@@ -91,6 +91,7 @@ fn section_keys() -> BTreeSet<String> {
     ];
     let others = [
         "drain-timeout",
+        "hide-keys",
         "https-redirect",
         "key",
         "load-factor",

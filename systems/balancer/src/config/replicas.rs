@@ -27,6 +27,8 @@ pub struct ReplicaConfig {
     pub inherited_variables: Vec<(Box<str>, Box<str>)>,
     /// Environment variables for processes and containers. They override the inherited ones.
     pub variables: Vec<(Box<str>, Box<str>)>,
+    /// The absolute paths that processes of the balancer's own user must not see.
+    pub hidden_paths: Vec<Box<str>>,
     /// Whether `/bin/bash` exists. Bash is used to start a process that has an environment variable with a name such as
     /// `server.port`, because `/bin/sh` may drop that variable. Server-wide.
     pub has_bash: bool,
@@ -53,6 +55,7 @@ impl ReplicaConfig {
             socket_directory: None,
             inherited_variables: Vec::new(),
             variables: Vec::new(),
+            hidden_paths: Vec::new(),
             has_bash: false,
             shows_output: false,
             has_tls: false,

@@ -6,7 +6,7 @@ use crate::config::{Driver, Role, Run};
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaState;
-use machine::{Address, ChildEvent, ChildId, Command, Limit, RunAs};
+use machine::{Address, ChildEvent, ChildId, Command, Limit, RunAs, Sandbox};
 
 /// The shell's arguments for a command whose output is captured. They are followed by the path of the output FIFO and then by
 /// the command. The shell redirects its output to the FIFO and replaces itself with the command. The FIFO is opened for
@@ -185,6 +185,7 @@ impl Controller {
             user: user.map(|name| RunAs { name: name.clone(), output: fifo.map(Into::into) }),
             // Otherwise a stop would silently kill a server as soon as its wrapper has exited.
             stops_group: true,
+            sandbox: Sandbox { hidden: config.replicas.hidden_paths.clone(), ..Sandbox::default() },
             ..Command::default()
         }
     }
