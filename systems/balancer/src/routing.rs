@@ -1,7 +1,8 @@
 //! Chooses the application for a request by host and path.
 //!
-//! An exact host takes precedence over a wildcard, and a wildcard over a route without hosts. Among the routes for the same
-//! host pattern, the longest path prefix wins. A lookup takes a few hash table probes, regardless of the number of routes.
+//! An exact host takes precedence over a wildcard, the narrowest wildcard over the others, and those over a route without hosts. Among
+//! the routes for the same host pattern, the longest path prefix wins. A lookup takes a few hash table probes, regardless of the number of
+//! routes.
 //!
 //! Applications disagree on the meaning of `/a/../api`, `/%61pi` and `//api`. If the balancer guessed, a request could
 //! reach one application with a path that belongs to another. On a host that is routed by path prefix, an ambiguous path is
@@ -15,8 +16,8 @@ use wire::http::path::has_dots;
 /// Selects the requests that an application receives, by host and path prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// Host names in lower case, without a port or a final dot. In `*.example.com`, the star stands for one label. An
-    /// empty list matches every host.
+    /// Host names in lower case, without a port or a final dot. In `*.example.com`, the star stands for one label, and
+    /// `**.example.com` matches one or more labels. An empty list matches every host.
     pub hosts: Vec<Box<str>>,
     /// The path prefix without a final slash. An empty prefix matches every path.
     pub path: Box<str>,
@@ -69,6 +70,10 @@ pub(crate) struct Router<T> {
     exact: Table<Site<T>>,
     /// The wildcard hosts, without their leading `*.`.
     wildcards: Table<Site<T>>,
+    /// The hosts that begin with `**.`, without that start.
+    domains: Table<Site<T>>,
+    /// The length of the longest key in `domains`, which limits the table probes for a host with many labels.
+    longest_domain: usize,
     any_host: Site<T>,
     /// Buffers for the normalized host and path, so that a lookup does not allocate.
     host: Vec<u8>,
@@ -81,9 +86,13 @@ impl<T: Copy + Default + PartialEq> Router<T> {
             self.any_host.insert(&route.path, value);
         }
         for host in &route.hosts {
-            let entry = match host.strip_prefix("*.") {
-                Some(parent) => self.wildcards.entry(parent.as_bytes().into()),
-                None => self.exact.entry(host.as_bytes().into()),
+            let entry = match host.split_once('.') {
+                Some(("*", parent)) => self.wildcards.entry(parent.as_bytes().into()),
+                Some(("**", domain)) => {
+                    self.longest_domain = self.longest_domain.max(domain.len());
+                    self.domains.entry(domain.as_bytes().into())
+                }
+                Some(_) | None => self.exact.entry(host.as_bytes().into()),
             };
             entry.or_default().insert(&route.path, value);
         }
@@ -104,6 +113,14 @@ impl<T: Copy + Default + PartialEq> Router<T> {
             && let Some(found) = site.find(path, &mut self.path)?
         {
             return Ok(found);
+        }
+        for dot in self.host.len().saturating_sub(self.longest_domain + 1).max(1)..self.host.len() {
+            if self.host[dot] == b'.'
+                && let Some(site) = self.domains.get(&self.host[dot + 1..])
+                && let Some(found) = site.find(path, &mut self.path)?
+            {
+                return Ok(found);
+            }
         }
         self.any_host.find(path, &mut self.path)?.ok_or(RouteError::NotFound)
     }

@@ -47,6 +47,8 @@ pub struct Rules {
     /// Replacements for the built-in error page. If several pages match a status, the page with the narrowest range of
     /// statuses is used.
     pub error_pages: Vec<ErrorPage>,
+    /// Whether every client gets error pages. Otherwise clients other than browsers get JSON.
+    pub sends_html_errors: bool,
     /// Redirects and header rules that apply before those above.
     pub shared: SharedRules,
 }

@@ -1,7 +1,7 @@
 //! Chooses the route and the access rules for a request.
 //!
 //! The first route that matches a request handles it. Each access rule comes from the first matching route that sets it, so a route cannot
-//! hide the protection of a later one by accident.
+//! hide the protection of a later one by accident. Nor can a later route lift a rule that the handling route inherits from the application.
 //!
 //! Routes match the normalized path, but a replica gets the path as the client has spelled it, and applications disagree on its meaning. For
 //! some, `/ADMIN`, `/admin;x` or `/public/..;/admin` is the admin page; for others, `/admin/../public` is. A request therefore gets the access
@@ -225,12 +225,15 @@ impl Routes {
         if !self.guards.depends_on_routes() {
             return Some(guards);
         }
+        add(&[selection.route, self.own()]);
         // A path that is not decoded could never match a route whose own path needs encoding.
         if !is_canonical(head.path(), normal) {
             add(&self.matching(head, head.path().as_bytes()).exact);
         }
         for path in lenient_readings(head.path())? {
-            if path == normal { add(&found.loose) } else { add(&self.matching(head, &path).loose) }
+            let routes = if path == normal { &found.loose } else { &self.matching(head, &path).loose };
+            add(routes);
+            add(&[routes[0], self.own()]);
         }
         for mut routes in of_script.into_iter().flat_map(|found| [found.exact, found.loose]) {
             // Only a route that names the script, such as `/index.php/public`, may refer to a part of it.
@@ -240,7 +243,6 @@ impl Routes {
         }
         let handling = self.handling(selection.route);
         if let Some(target) = selection.rewritten_path()
-            && handling.other_app.is_none()
             && !self.has_other_files(handling)
         {
             let readings: Vec<_> =
@@ -248,6 +250,9 @@ impl Routes {
             let scripts = readings.iter().filter_map(|path| Some(split_script(path)?.0));
             for path in readings.iter().map(Vec::as_slice).chain(scripts) {
                 let mut routes = self.matching(head, path).loose;
+                if handling.other_app.is_some() && !self.any_passes_on_like(handling, &routes) {
+                    continue;
+                }
                 routes.retain(|route| *route != self.own());
                 self.guards.add_unless(
                     &routes,
@@ -257,6 +262,12 @@ impl Routes {
             }
         }
         Some(guards)
+    }
+
+    /// Whether one of `routes` sends an unchanged path to the same other application. Only then are their rules meant for its paths.
+    fn any_passes_on_like(&self, handling: &Handling, routes: &[usize]) -> bool {
+        let mut others = routes.iter().map(|route| self.handling(*route));
+        others.any(|other| other.other_app == handling.other_app && other.rewrite.is_none())
     }
 
     /// Whether only a directory other than the application's can answer.
@@ -303,12 +314,14 @@ fn lenient(path: &str) -> Vec<u8> {
     form
 }
 
-/// Returns the lenient form of a path without its dot segments, and also with them if it has any.
+/// Returns the lenient form of a path without its dot segments, and also with them if it has any. In PCRE and Python, `$` also matches before
+/// a final line feed, so a path that has one is also read without it.
 fn lenient_readings(path: &str) -> Option<impl Iterator<Item = Vec<u8>>> {
     let form = lenient(path);
     let resolved = resolve_dots(&form).ok()?;
     let unresolved = (form != resolved).then_some(form);
-    Some([resolved].into_iter().chain(unresolved))
+    let trimmed = resolved.strip_suffix(b"\n").map(<[u8]>::to_vec);
+    Some([resolved].into_iter().chain(unresolved).chain(trimmed))
 }
 
 /// Whether a path differs from its normal form only in escapes that every application decodes, such as those of spaces and umlauts.

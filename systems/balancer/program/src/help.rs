@@ -38,8 +38,8 @@ pub(super) const HELP: Help = Help {
                 ("Static files", "index fallback file-* dotfiles link-targets"),
                 (
                     "Requests and responses",
-                    "redirect rewrite-redirects request-header response-header compress* error-page request-id trusted-proxy \
-                     client-ip-from x-forwarded forwarded via",
+                    "redirect rewrite-redirects request-header response-header compress* error-page html-errors request-id \
+                     trusted-proxy client-ip-from x-forwarded forwarded via",
                 ),
                 ("Admitting clients", "allow deny basic-auth-file forward-auth* rate-limit* maintenance*"),
                 (

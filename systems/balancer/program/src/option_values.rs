@@ -156,7 +156,7 @@ pub(super) fn health_host(text: &str) -> Result<Box<str>, String> {
     }
 }
 
-/// Reads a host of an application: a name, `*.NAME`, an IP address or `*`.
+/// Reads a host of an application: a name, `*.NAME`, `**.NAME`, an IP address or `*`.
 pub(super) fn route_host(text: &str) -> Result<Box<str>, String> {
     let host = text.trim().to_ascii_lowercase();
     if let Ok(ip) = host.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>() {
@@ -166,10 +166,11 @@ pub(super) fn route_host(text: &str) -> Result<Box<str>, String> {
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    if host == "*" || host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label) {
+    let name = host.strip_prefix("*.").or(host.strip_prefix("**.")).unwrap_or(host);
+    if host == "*" || name.split('.').all(is_label) {
         Ok(host.into())
     } else if host.is_ascii() {
-        Err("write a name such as shop.example or *.shop.example, without a scheme, port or path".into())
+        Err("write a name such as shop.example, *.shop.example or **.shop.example, without a scheme, port or path".into())
     } else {
         Err("write an international name in its ASCII form, which begins with xn--".into())
     }

@@ -13,9 +13,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 /// The keys of an application that a route may set too, besides those of [`HandlingOptions`].
-const SHARED_KEYS: [&str; 14] = [
+const SHARED_KEYS: [&str; 15] = [
     "body-timeout",
     "error-page",
+    "html-errors",
     "maintenance",
     "maintenance-allow",
     "maintenance-page",

@@ -73,6 +73,9 @@ pub(super) struct RuleOptions {
     /// one status (502=FILE). Repeatable
     #[arg(long, env = "RINGWISE_ERROR_PAGE", value_name = "FILE")]
     error_page: Vec<String>,
+    /// Send error pages to every client, as nginx does. Otherwise clients other than browsers get JSON
+    #[arg(long, env = "RINGWISE_HTML_ERRORS", value_parser = clap::builder::BoolishValueParser::new())]
+    html_errors: bool,
     /// The redirects and header rules after [`Self::share_lists`].
     #[arg(skip)]
     shared: SharedRules,
@@ -148,6 +151,7 @@ impl RuleOptions {
             rate_limit_exempt: given(&self.rate_limit_exempt),
             maintenance: self.maintenance.then_some(maintenance),
             error_pages: error_pages.map(|text| error_page(text)).collect::<Result<_, _>>()?,
+            sends_html_errors: self.html_errors,
         })
     }
 }

@@ -358,5 +358,5 @@ impl Controller {
 
 /// Returns a host under which visitors reach an application.
 pub(super) fn example_host(route: &Route) -> Option<Box<str>> {
-    route.hosts.first().map(|host| host.replace('*', "www").into())
+    route.hosts.first().map(|host| host.replace("**", "*").replace('*', "www").into())
 }

@@ -176,12 +176,13 @@ impl Proxy {
     }
 
     pub(super) fn error_response(&self, conn: ConnId, status: u16, message: &str) -> OwnResponse<'static> {
-        if self.clients.get(conn).is_some_and(|client| client.prefers_html) {
-            OwnResponse::new(
-                status,
-                HTML,
-                self.config_of(conn).rules.error_page(status, message).into_bytes(),
-            )
+        let rules = &self.config_of(conn).rules;
+        if self
+            .clients
+            .get(conn)
+            .is_some_and(|client| client.prefers_html || (client.is_traffic && rules.sends_html_errors))
+        {
+            OwnResponse::new(status, HTML, rules.error_page(status, message).into_bytes())
         } else {
             OwnResponse::new(status, JSON, control::error_body(message).into_bytes())
         }

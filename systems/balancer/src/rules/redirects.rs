@@ -123,10 +123,12 @@ impl Redirect {
         let hosts: BTreeSet<&str> = route.hosts.iter().map(|host| &**host).collect();
         rules.map(|rule| rule.from.host.as_str()).all(|host| {
             let has_wildcard = |(_, parent)| hosts.contains(&*format!("*.{parent}"));
+            let has_domain = |(dot, _)| hosts.contains(&*format!("**{}", &host[dot..]));
             host.is_empty()
                 || hosts.is_empty()
                 || hosts.contains(host)
                 || host.split_once('.').is_some_and(has_wildcard)
+                || host.match_indices('.').any(has_domain)
         })
     }
 
