@@ -7,7 +7,8 @@ import zlib
 import pytest
 from support.timeouts import WAIT_SECONDS_MAX
 
-from balancer.routed import Echo, origin, serving, text_of
+from balancer.other_proxies import nginx
+from balancer.routed import Echo, fetch, origin, serving, text_of
 
 GZIP = {"Accept-Encoding": "gzip"}
 
@@ -102,6 +103,22 @@ def test_a_replica_receives_the_tag_that_it_has_issued(tag):
                 # A range of the original must not continue a compressed download.
                 for condition, status in [("If-Range", 200), ("If-Match", 412)]:
                     assert site.get("/", common | {"Range": "bytes=5-", condition: held}).status == status
+
+
+def test_a_conditional_write_works_as_behind_an_nginx_that_does_not_compress(tmp_path_factory):
+    def write(address):
+        """Returns the statuses of a write to the document that was read, and to a newer one."""
+        held = fetch(address, "/", GZIP | {"X-Tag": '"v1"'}).headers["ETag"]
+        return [fetch(address, "/", {"If-Match": held, "X-Tag": tag}, "PUT").status for tag in ['"v1"', '"v2"']]
+
+    with origin(Document) as replica, serving(f'replica-address = "{replica.address}"\ncompress = true') as site:
+        plain, compressing = (
+            nginx(tmp_path_factory.mktemp("nginx"), f"http://{replica.address}", f"gzip {state}; gzip_types *;")
+            for state in ["off", "on"]
+        )
+        assert write(site.balancer.http) == write(plain) == [200, 412]
+        # nginx weakens the tag of a compressed response.
+        assert write(compressing) == [412, 412]
 
 
 def test_a_stream_is_passed_on_as_it_arrives_and_the_connection_stays_usable(site):

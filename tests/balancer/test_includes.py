@@ -146,6 +146,23 @@ def test_removing_every_site_needs_an_option(config):
             assert ("only after a restart" in reload()[1]) == ("[app." not in config)
 
 
+def test_a_site_outlasts_the_reload_of_an_empty_file_as_in_nginx():
+    with serving(section("shop")) as site:
+        port = claim()
+        site.write("sites/shop.conf", f"server {{ listen 127.0.0.1:{port}; server_name shop; return 200 shop; }}")
+        file = site.write("nginx.conf", NGINX.replace("PORT", str(port)).replace("master_process off;", ""))
+        nginx = start_server(["nginx", "-p", site.folder, "-c", file], port)
+        for name, process, address, refusal in [
+            ("nginx.conf", nginx, ("127.0.0.1", port), 'no "events" section'),
+            ("balancer.toml", site.balancer.process, site.balancer.http, "would remove every site"),
+        ]:
+            assert pages(address, "shop") == ["shop"]
+            site.write(name, "")
+            process.send_signal(signal.SIGHUP)
+            until(lambda process=process, refusal=refusal: refusal in process.logged(), f"the refusal of {name}")
+            assert pages(address, "shop") == ["shop"]
+
+
 def test_a_file_with_only_comments_starts_and_reloads():
     with configured("") as site:
         site.write("balancer.toml", "# A comment.\n")

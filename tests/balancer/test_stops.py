@@ -358,7 +358,7 @@ def test_a_silent_client_does_not_keep_the_old_process_of_a_hot_upgrade_without_
 
 
 @pytest.mark.parametrize("origin", ["top level", "section", "reload"])
-def test_the_last_request_of_a_shutdown_gets_its_drain_timeout_and_later_ones_are_refused(origin):
+def test_the_last_request_of_a_shutdown_gets_its_drain_timeout_and_later_ones_are_refused(origin, tmp_path):
     hasty = 'drain-timeout = "1ms"\n'
     config = {"top level": PATIENT + SITE, "section": hasty + SITE + PATIENT, "reload": hasty + SITE}[origin]
     with serving(config + 'stop-timeout = "1ms"') as (site, balancer), contextlib.ExitStack() as stack:
@@ -367,7 +367,15 @@ def test_the_last_request_of_a_shutdown_gets_its_drain_timeout_and_later_ones_ar
             site.run("reload")
         upload = close_ports_while_busy(balancer, stack)
         assert is_refused(balancer.http)
-        time.sleep(9 if origin == "top level" else 3)
+        if origin == "top level":
+            # The control is nginx's graceful stop, during a job that takes 12 s.
+            nginx, address = start_nginx(tmp_path)
+            job = stack.enter_context(open_stream(address, "/job"))
+            nginx.send_signal(signal.SIGQUIT)
+            until(lambda: is_refused(address), "nginx to close its port")
+            receive(job, b"result")
+        else:
+            time.sleep(3)
         finish_upload(upload)
         assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
 

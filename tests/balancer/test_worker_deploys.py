@@ -9,6 +9,7 @@ from support.process_tree import alive
 from support.waiting import until
 
 from balancer.releases import SHOP, new_site
+from balancer.routed import serving
 
 # A second worker would fail to get the lock, and would record that.
 WORKER = 'worker-command = ["sleep 600", "sh -c \'flock -n ../lock sh ./work || { echo $? >> ../exits; exit 3; }\'"]\n'
@@ -61,6 +62,14 @@ def test_the_old_version_continues_if_a_new_worker_crashes(settings, work, comma
         await_worker(site, "one")
         assert site.status()["version"] == 1
         assert command == "promote" or site.get()["name"] == "one"
+
+
+def test_by_default_a_deploy_lets_a_worker_finish_its_job_on_sigterm():
+    script = "trap 'sleep 1; touch finished; exit' TERM; touch begun; while :; do sleep 0.05; done"
+    with serving(f'[app.shop]\nworker-command = """sh -c "{script}" """') as site:
+        until((site.folder / "begun").exists, "the job to begin")
+        site.run("deploy", "shop")
+        assert (site.folder / "finished").exists()
 
 
 def test_a_deploy_fails_if_its_worker_cannot_be_started():
