@@ -13,17 +13,18 @@ from pathlib import Path
 from statistics import geometric_mean, median
 
 from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians, number
-from benchmarks.rows import NAMES, SUMMARY, dht_bounds, dht_durable
+from benchmarks.rows import NAMES, SUMMARY, balancer_paths, dht_bounds, dht_durable
 from benchmarks.setups import tool_of
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
 BOUNDS_PAGE = "docs/dht/many-cores.md"
 # The rows with these prefixes have a file and a page of their own. The bounds for many cores are not measured rates, and
-# durable writes depend on the disk.
+# durable writes and buffered uploads depend on the disk.
 RECORDED_APART = {
     dht_bounds.PREFIX: ("bench-results/bounds.json", BOUNDS_PAGE),
     dht_durable.PREFIX: ("bench-results/durability.json", "docs/dht/persistence.md"),
+    balancer_paths.PREFIX: ("bench-results/balancer-paths.json", "docs/balancer/nginx.md"),
 }
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
 END = "<!-- written by scripts/bench: end -->"

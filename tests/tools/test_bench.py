@@ -177,8 +177,8 @@ def test_run_with_a_failed_row_does_not_agree():
 @pytest.fixture
 def root(tmp_path):
     """A directory with copies of the pages that a recording changes."""
-    (tmp_path / "root/docs/dht").mkdir(parents=True)
     for page in PAGES:
+        (tmp_path / "root" / page).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / page, tmp_path / "root" / page)
     return tmp_path / "root"
 

@@ -4,6 +4,7 @@ import dataclasses
 
 from benchmarks.rows import (
     balancer,
+    balancer_paths,
     balancer_site,
     dht,
     dht_bounds,
@@ -26,7 +27,7 @@ from benchmarks.tools import Unusable
 
 TOPICS = [
     *(runtime, dht, dht_durable, dht_cluster, dht_commands, dht_command_costs, dht_bounds, balancer, balancer_site),
-    *(faas, scheduler, waves, library, library_axum, library_bank, library_tasks, loadgen),
+    *(balancer_paths, faas, scheduler, waves, library, library_axum, library_bank, library_tasks, loadgen),
 ]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
 ROWS = {row.name: row for setup in SETUPS for row in setup.rows}
