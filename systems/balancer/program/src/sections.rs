@@ -1,7 +1,7 @@
 //! Reads the `[app.NAME]` sections of the configuration file and of its includes, and checks that their routes are unambiguous.
 
 use super::command_line::shell_free_words;
-use super::handling_options::HandlingOptions;
+use super::handling_options::{HandlingOptions, default_buffer_memory, default_file_cache};
 use super::includes;
 use super::option_values::{route_host, route_path, user_name};
 use super::options::{
@@ -160,6 +160,9 @@ impl Serve {
         args.include.clear();
         args.auth_file = None;
         args.logins.read_token_file = None;
+        // These defaults read several files of the cgroup, which each section would otherwise do again.
+        args.buffer_memory.get_or_insert_with(default_buffer_memory);
+        args.file_cache.get_or_insert_with(default_file_cache);
         args
     }
 
