@@ -87,6 +87,25 @@ LOCATIONS = {
         ["pattern = '^/(admin|metrics)$', deny = 'all'"],
         {"/admin": 403, "/admin%0A": 403, "/admin%0Aa": 200},
     ),
+    "dotfiles": Translation(
+        rf"""location ~ /\.(?!well-known) {{ deny all; }}
+        location ^~ /git/ {{ {PROXY} }}
+        location / {{ {PROXY} }}""",
+        WEB,
+        [
+            "pattern = '^/git/', deny = []",
+            r"pattern = '^/\.well-known(/[^./][^/]*)*/?$', deny = []",
+            r"pattern = '/\.', deny = 'all'",
+        ],
+        dict.fromkeys(["/.well-known/a/b.txt", "/.well-known/", "/git/.gitignore"], 200)
+        | dict.fromkeys(["/.env", "/.git/.well-known", "/.well-known/.secret", "/.well-known/../.env"], 403),
+    ),
+    "request-uri": Translation(
+        f"location / {{ if ($request_uri = /old) {{ return 301 /new#top; }} {PROXY} }}",
+        WEB,
+        ["path = '=/old', query = '^$', location = '/new#top', respond = 301"],
+        {"/old": 301, "/old?a": 200},
+    ),
     "if": Translation(
         f"location / {{ if ($http_x_key != secret) {{ return 403; }} if ($arg_old) {{ return 410; }} {PROXY} }}",
         WEB,
@@ -127,6 +146,12 @@ PROXYING = {
             "/b/x%20%3F?z": 200,
             "/b/?size=0&status=302&Location=http://WEB/c/in": 302,
         },
+    ),
+    "uri-without-slash": Translation(
+        "location /a { proxy_pass http://WEB/; }",
+        WEB,
+        ["pattern = '^/a(.*)', rewrite = '/$1'"],
+        {"/a": 200, "/ab?c": 200},
     ),
     "headers": Translation(
         f"""location / {{
@@ -300,6 +325,29 @@ ACCESS = {
         ["path = '/admin'", "path = '/', allow = '127.0.0.0/8'"],
         {"/": 200, "/admin/": 403, "/admin/ | Inside: 1": 200},
     ),
+    "inherited-by-script": Translation(
+        rf"""{PASSWORD} index index.php;
+        location ~ \.php(/|$) {{ {RUN} }}
+        location / {{ auth_basic off; }}""",
+        PHP + 'basic-auth-file = "users"',
+        [r"pattern = '\.php$'", "path = '/', basic-auth-file = ''"],
+        {"/app.js": 200, "/tool.php": 401, "/tool.php/a": 401, "/": (307, 401), f"/tool.php | {LOGIN}": 200},
+    ),
+    "inherited-by-redirect": Translation(
+        f"{PASSWORD} location = /a {{ return 301 /a/; }} location /a/ {{ auth_basic off; {PROXY} }}",
+        WEB + 'basic-auth-file = "users"',
+        ["path = '=/a', location = '/a/', respond = 301", "path = '/a', basic-auth-file = ''"],
+        {"/a/": 200, f"/a | {LOGIN}": 301},
+    ),
+    "both-lists": Translation(
+        f"""deny 127.0.0.1; allow 127.0.0.3; deny all;
+        location /a/ {{ allow all; {PROXY} }}
+        location /b/ {{ deny 127.0.0.1; {PROXY} }}""",
+        WEB + 'deny = "127.0.0.1"\nallow = "127.0.0.3"',
+        ["path = '/a', allow = 'all', deny = []", "path = '/b', allow = 'all', deny = '127.0.0.1'"],
+        {"/": 403, "/a/": 200, "/b/": 403, "/b/ | Inside: 1": 200},
+    ),
+    "deny-alone": Translation("deny all;", 'deny = "all"', [], {"/": 403}),
     "later-rule": Translation(
         rf"location /admin/ {{ {PASSWORD} {PROXY} }} location ~ \.png$ {{ {PROXY} }}",
         WEB,

@@ -150,6 +150,25 @@ def test_a_plain_request_is_redirected_to_https_as_by_nginx():
         assert curl(authority, url) == ["200"]
 
 
+@pytest.mark.parametrize("is_on", [True, False])
+def test_a_route_overrides_the_redirect_to_https(is_on):
+    authority, port = Authority(), claim()
+    in_section, in_route = json.dumps(is_on), json.dumps(not is_on)
+    route = f"{{ path = '/.well-known', https-redirect = {in_route} }}"
+    config = f"[app.site]\nREPLICA\nhttps-redirect = {in_section}\nroute = [{route}, {{ path = '/b' }}]"
+    with serving(config, "--tls-port", str(port), *authority.issue("localhost").server_options()) as site:
+        is_redirected = lambda path: site.get(path, {"Host": "localhost"}).status == 308
+        assert is_redirected("/.well-known/a") != is_on
+        assert [is_redirected(path) for path in ["/a", "/b", "/.well-known/../a"]] == [is_on] * 3
+
+
+def test_the_query_precedes_the_fragment_of_a_location():
+    with serving("[app.site]\nREPLICA\nroute = [{ pattern = '^/(.*)', location = '/b/$1#c?d' }]") as site:
+        assert site.get("/a%23?e").headers["Location"] == "/b/a%23?e#c?d"
+        site.configure("[app.site]\nREPLICA\nroute = [{ rewrite = '/b#c' }]")
+        assert "cannot have a fragment" in site.run("check", status=2)
+
+
 def test_a_client_needs_a_certificate_as_in_nginx():
     authority = Authority()
     pair, client = authority.issue("localhost"), authority.issue("anna")

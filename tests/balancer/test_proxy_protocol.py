@@ -132,6 +132,13 @@ def test_a_proxy_must_send_a_valid_header_and_other_clients_must_not(site):
     assert site.balancer.ask("GET", "/healthz", port=site.balancer.admin)[0] == 200
 
 
+def test_nginx_serves_an_untrusted_client_too_if_it_sends_any_header(site, tmp_path):
+    rules = "set_real_ip_from 127.0.0.1; real_ip_header proxy_protocol; proxy_set_header X-Forwarded-For $remote_addr;"
+    theirs = nginx(tmp_path, f"http://{site.replica.address}", rules, "proxy_protocol")
+    for server, header in [(site.balancer.http, b""), (theirs, version_1("10.0.0.7"))]:
+        assert visitor_in(exchange(connect(server, "127.0.0.9"), header + request())[1]) == "127.0.0.9"
+
+
 def test_the_limit_on_connections_counts_visitors():
     with serving(CONFIG, "--max-connections-per-address", "2") as site, contextlib.ExitStack() as stack:
         for visitor in ["10.0.0.1", "10.0.0.1", "10.0.0.2", "10.0.0.3"]:

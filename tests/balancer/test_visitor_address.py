@@ -78,6 +78,14 @@ def test_an_unknown_visitor_gets_none_of_the_proxys_rights(headers):
             assert site.get(path, {"X-Forwarded-For": "127.0.0.1"}).status == 200
 
 
+def test_a_header_with_a_single_value_is_not_searched_past_a_trusted_proxy(tmp_path):
+    with serving(CONFIG, "--client-ip-from", "X-Real-IP") as site:
+        rules = "set_real_ip_from 127.0.0.0/24; allow 10.0.0.0/8; deny all;"
+        for server in [site.balancer.http, nginx(tmp_path, f"http://{site.replica.address}", rules)]:
+            assert fetch(server, "/allow", {"X-Real-IP": f"{INSIDER}, 127.0.0.2"}).status == 403
+            assert fetch(server, "/allow", {"X-Real-IP": f"{OUTSIDER}, {INSIDER}"}).status == 200
+
+
 def test_an_outsider_in_x_real_ip_does_not_pass_for_the_proxy_as_in_nginx(tmp_path):
     with serving(CONFIG) as site:
         rules = "set_real_ip_from 127.0.0.0/24; allow 127.0.0.0/24; allow 10.0.0.0/8; deny all;"

@@ -201,7 +201,7 @@ impl Routes {
         let next = self.config(routes[0]);
         let host = host_name(head.host.unwrap_or_default());
         // A site that removes final slashes would send the client back.
-        let is_redirected = next.handling.fixed.as_ref().is_some_and(|fixed| fixed.location.is_some())
+        let is_redirected = next.handling.redirects()
             || next.rules.all_redirects().iter().any(|rule| rule.matches(host, &url));
         if is_redirected || !routes.contains(&selection.route) {
             return None;
@@ -233,9 +233,12 @@ impl Routes {
         for path in lenient_readings(head.path())? {
             let routes = if path == normal { &found.loose } else { &self.matching(head, &path).loose };
             add(routes);
-            add(&[routes[0], self.own()]);
+            self.inheriting(routes).iter().for_each(|routes| add(routes));
         }
         for mut routes in of_script.into_iter().flat_map(|found| [found.exact, found.loose]) {
+            if routes.contains(&selection.route) {
+                self.inheriting(&routes).iter().for_each(|routes| add(routes));
+            }
             // Only a route that names the script, such as `/index.php/public`, may refer to a part of it.
             routes.extend(found.exact.iter().filter(|route| !is_misled(&self.routes[**route], normal)));
             routes.sort_unstable();
@@ -262,6 +265,12 @@ impl Routes {
             }
         }
         Some(guards)
+    }
+
+    /// `routes` match another form of a request's path. Returns the route that would handle that form, and the application, whose rules
+    /// it inherits. A redirect has nothing to protect, and the one from `/a` to `/a/` must not close its own target.
+    fn inheriting(&self, routes: &[usize]) -> Option<[usize; 2]> {
+        (!self.handling(routes[0]).redirects()).then(|| [routes[0], self.own()])
     }
 
     /// Whether one of `routes` sends an unchanged path to the same other application. Only then are their rules meant for its paths.

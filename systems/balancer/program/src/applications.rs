@@ -151,7 +151,12 @@ impl Section {
         if own.rules.redirect_all_of(route) {
             own.replicas.count = 0;
         } else if replicas == Replicas::None {
-            if own.handling.files.is_none() && routes.is_empty() && lifecycle.workers.is_empty() {
+            let only_refuses = place.sets("deny") && args.handling.denies_all();
+            if own.handling.files.is_none()
+                && routes.is_empty()
+                && lifecycle.workers.is_empty()
+                && !only_refuses
+            {
                 return Err(place.error_at("", "there are no replicas: set replica-command, docker-image or replica-address, or serve `files`"));
             }
             own.replicas.count = 0;

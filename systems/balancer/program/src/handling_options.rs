@@ -154,6 +154,12 @@ impl HandlingOptions {
         self.allow.iter().all(|clients| clients.0.is_empty())
     }
 
+    /// Whether `deny` has `all`. The lists must be shared first.
+    pub(super) fn denies_all(&self) -> bool {
+        let [_, deny] = &self.shared_lists;
+        everyone().all(|network| deny.contains(&network))
+    }
+
     /// Moves the entries of `allow` and `deny` into lists that all copies of these options share. An empty list replaces an inherited
     /// one only if `is_set` returns true for its key.
     pub(super) fn share_lists(&mut self, is_set: impl Fn(&str) -> bool) {
@@ -296,13 +302,16 @@ fn fallback(text: &str) -> Result<Fallback, String> {
     }
 }
 
+fn everyone() -> impl Iterator<Item = Network> {
+    [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
+        .into_iter()
+        .filter_map(|ip| Network::new(ip, 0))
+}
+
 fn clients(text: &str) -> Result<Clients, String> {
     Ok(Clients(match text.trim() {
         "" => Vec::new(),
-        "all" => [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
-            .into_iter()
-            .filter_map(|ip| Network::new(ip, 0))
-            .collect(),
+        "all" => everyone().collect(),
         other => vec![network(other)?],
     }))
 }

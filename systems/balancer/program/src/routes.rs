@@ -13,10 +13,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 /// The keys of an application that a route may set too, besides those of [`HandlingOptions`].
-const SHARED_KEYS: [&str; 15] = [
+const SHARED_KEYS: [&str; 16] = [
     "body-timeout",
     "error-page",
     "html-errors",
+    "https-redirect",
     "maintenance",
     "maintenance-allow",
     "maintenance-page",
@@ -146,6 +147,9 @@ impl RouteSection {
         if rewrite.as_ref().is_some_and(Template::is_url) {
             return Err(("rewrite", "rewrite takes a path; to redirect the client, use `location`".into()));
         }
+        if rewrite.as_ref().is_some_and(Template::has_fragment) {
+            return Err(("rewrite", "a request cannot have a fragment; write %23, or use `location`".into()));
+        }
         if matches!(respond, Some(301..=303 | 307 | 308)) && location.is_none() {
             return Err(("respond", "a redirect needs a `location`".into()));
         }
@@ -179,6 +183,7 @@ impl RouteSection {
         let Self { place, keys, matcher, args } = self;
         let mut config = app.clone();
         config.timeouts = args.timeouts(&app.replicas.driver);
+        config.traffic.redirects_to_https = args.redirects_to_https()?;
         config.rules = args.rules.load(app.rules.cookie.is_some())?;
         let replicas = if keys.app.is_some() { Replicas::Http } else { replicas };
         let mut handling =

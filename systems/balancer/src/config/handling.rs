@@ -61,6 +61,11 @@ impl Handling {
             && self.files.as_ref().is_none_or(|files| files.falls_back_to_replicas || files.runs_scripts)
     }
 
+    /// Whether the fixed response has a `Location`.
+    pub(crate) fn redirects(&self) -> bool {
+        self.fixed.as_ref().is_some_and(|fixed| fixed.location.is_some())
+    }
+
     /// Whether requests with a known length need only to be forwarded.
     pub(crate) fn is_plain(&self) -> bool {
         self.routes.is_empty()

@@ -31,6 +31,8 @@ pub(crate) struct App {
     pub(crate) config: Arc<Config>,
     /// Whether a request needs no plan, unless its body has no length.
     pub(super) is_plain: bool,
+    /// Whether the application or any of its routes has `https-redirect`.
+    pub(super) may_redirect_to_https: bool,
     /// A plain application has no routes until a request needs them.
     routes: OnceCell<Arc<Routes>>,
     /// The prefix that is removed from paths. It may be empty.
@@ -51,6 +53,7 @@ impl App {
             name: name.into(),
             config,
             is_plain: true,
+            may_redirect_to_https: false,
             routes: OnceCell::new(),
             stripped: Box::default(),
             metrics: AppMetrics::default(),
@@ -72,6 +75,8 @@ impl App {
     fn configure(&mut self, config: Arc<Config>) {
         let has_variables =
             || config.rules.all_response_headers().iter().any(|rule| rule.variables().next().is_some());
+        self.may_redirect_to_https = config.traffic.redirects_to_https
+            || config.handling.routes.iter().any(|route| route.config.traffic.redirects_to_https);
         self.is_plain = self.stripped.is_empty() && config.handling.is_plain() && !has_variables();
         self.config = config;
         self.routes.take();
@@ -82,6 +87,13 @@ impl App {
 
     pub(super) fn routes(&self) -> &Arc<Routes> {
         self.routes.get_or_init(|| Routes::new(&self.config, &self.stripped).into())
+    }
+
+    /// Whether the route of a plain request has `https-redirect`. The application decides for an invalid path.
+    pub(super) fn redirects_to_https(&self, head: &RequestHead<'_>) -> bool {
+        let routes = self.routes();
+        let config = routes.select(head).map_or(&self.config, |selection| routes.config(selection.route));
+        config.traffic.redirects_to_https
     }
 
     /// Whether the pool is that of the active version or of the canary.

@@ -69,12 +69,18 @@ pub(super) struct Origin<'a> {
 impl<'a> Origin<'a> {
     /// Finds the original client in `header`, which lists the forwarded addresses. This is the last entry that is not a trusted proxy. If
     /// all entries are trusted proxies, it is the first entry. That entry may have no valid address.
+    ///
+    /// Proxies do not extend a header such as `X-Real-IP`, so only its last entry counts. If that is a trusted proxy behind other entries,
+    /// the address is unknown, because the visitor may have written those entries.
     pub(super) fn find(fields: &Fields<'a>, header: &str, trusted: &[Network]) -> Self {
+        let is_chain = matches!(header, "x-forwarded-for" | "forwarded");
         let mut origin = Self::default();
         for entry in fields.all(header).flat_map(tokens) {
             let address = address_in(entry);
             if origin.entry.is_empty() || !address.is_some_and(|(_, ip)| is_one_of(trusted, ip)) {
                 origin = Self { address, entry };
+            } else if !is_chain {
+                origin.address = None;
             }
         }
         origin

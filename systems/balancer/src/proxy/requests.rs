@@ -169,8 +169,9 @@ impl Proxy {
             Err((status, message)) => return self.reject(conn, status, message, cx),
         };
         let app = &self.apps[client.app];
-        if app.config.traffic.redirects_to_https
+        if app.may_redirect_to_https
             && let Some(url) = https::secure_url(&self.config.https, head, &client.address)
+            && app.redirects_to_https(head)
         {
             return self.send_redirect(conn, 308, &url, cx);
         }

@@ -31,8 +31,14 @@ impl Template {
         matches!(self.0.first(), Some(Part::Text(text)) if text.starts_with("http"))
     }
 
-    /// Fills the template, and appends the request's query. The inserted text is percent-encoded, so it cannot add a query or a line. A path
-    /// begins with exactly one slash, so it cannot name another host. `sent` is the path before normalization.
+    /// Whether the template has a `#`.
+    #[must_use]
+    pub fn has_fragment(&self) -> bool {
+        self.0.iter().any(|part| matches!(part, Part::Text(text) if text.contains('#')))
+    }
+
+    /// Fills the template, and adds the request's query before any fragment. The inserted text is percent-encoded, so it cannot add a query
+    /// or a line. A path begins with exactly one slash, so it cannot name another host. `sent` is the path before normalization.
     pub(crate) fn fill(
         &self,
         path: &[u8],
@@ -46,7 +52,7 @@ impl Template {
             let ends_segment = self
                 .0
                 .get(index + 1)
-                .is_none_or(|next| matches!(next, Part::Text(text) if text.starts_with(['/', '?'])));
+                .is_none_or(|next| matches!(next, Part::Text(text) if text.starts_with(['/', '?', '#'])));
             let mut append = |text: &[u8]| {
                 if ends_segment {
                     insert(text, sent, &mut filled);
@@ -67,8 +73,9 @@ impl Template {
             filled = format!("/{}", filled.trim_start_matches('/'));
         }
         if let Some(query) = query.filter(|query| !query.is_empty()) {
+            let fragment = filled.split_off(filled.find('#').unwrap_or(filled.len()));
             filled.push(if filled.contains('?') { '&' } else { '?' });
-            filled.push_str(query);
+            filled.extend([query, &fragment]);
         }
         filled
     }
@@ -96,12 +103,9 @@ impl FromStr for Template {
 
     fn from_str(mut text: &str) -> Result<Self, String> {
         if !["/", "$", "{path}", "http://", "https://"].iter().any(|start| text.starts_with(start))
-            || !text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+            || !text.bytes().all(|byte| byte.is_ascii_graphic())
         {
-            return Err(
-                "write a percent-encoded path or URL without a fragment, such as /index.php{path} or /new/$1"
-                    .into(),
-            );
+            return Err("write a percent-encoded path or URL, such as /index.php{path} or /new/$1".into());
         }
         let mut parts = Vec::new();
         while !text.is_empty() {

@@ -101,6 +101,12 @@ impl Routes {
                         || self.has_exception(head, selection, answer, kind, route)
                 };
                 self.guards.add_unless(&routes, is_waived, &mut guards);
+                // The request's own route would not handle this address, so its exception does not cover the file.
+                if routes.contains(&selection.route)
+                    && let Some(pair) = self.inheriting(&routes)
+                {
+                    self.guards.add_unless(&pair, |kind, _| is_waived(kind, pair[0]), &mut guards);
+                }
             }
         }
         guards.retain(|guard| !selection.guards.contains(guard));
