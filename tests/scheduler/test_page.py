@@ -50,6 +50,7 @@ def check_failed_run(browser):
     shows(browser, "#jobs", "<b>no rows</b>")
     shows(browser, "#schedules", "failed")
     has(browser, 1, "#schedules .failed")
+    has(browser, 1, "#jobs .state.failed")
     assert all(is_red(browser, f"{part} .failed") for part in ["#graph", "#jobs", "#schedules"])
     assert browser.value("fetch(document.querySelector('.files a').href).then((file) => file.text())") == "1,2\n"
     check_layout(browser, "run", "scheduler")
