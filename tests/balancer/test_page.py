@@ -1,11 +1,15 @@
 """Tests the balancer's admin page and error pages in Chromium."""
 
+import signal
+
 from support.browser import Browser, check_layout, click, shows
 from support.certificates import Authority
+from support.processes import freeze
 from support.programs import BALANCER
 from support.waiting import until
 
 from balancer.configuration import READERS, SHOP, application, configured, get, mirror, with_tokens
+from balancer.server import Balancer
 
 SITES = f"""
 [app.shop]
@@ -60,6 +64,7 @@ def test_the_page_shows_and_operates_applications():
         shows(browser, "body", "maglev")
         click(browser, "#explain button")
         shows(browser, "#explained", "Candidates in order: Server-")
+        shows(browser, "#rings", "Rendezvous hashing (in use)")
         check_layout(browser, "balancing")
         assert not browser.wrong, browser.wrong
 
@@ -67,6 +72,63 @@ def test_the_page_shows_and_operates_applications():
         shows(browser, "body", "down for maintenance")
         assert browser.value("getComputedStyle(document.body).maxWidth") != "none", "the inline style is blocked"
         check_layout(browser, "maintenance")
+
+
+def open_page(browser, balancer):
+    browser.ask("Page.navigate", url=f"http://{balancer.keys['admin']}/")
+    shows(browser, "#replicas", "Remove")
+
+
+def press_mouse(browser, point, count):
+    for kind in ["mousePressed", "mouseReleased"]:
+        browser.ask("Input.dispatchMouseEvent", type=kind, button="left", clickCount=count, **point)
+
+
+def add_replica(browser, name, outcome):
+    browser.value(f"document.querySelector('#add input').value = '{name}'")
+    click(browser, "#add-button")
+    shows(browser, "#outcome", outcome)
+
+
+def test_a_double_click_removes_one_replica_although_the_next_has_moved_up():
+    with Balancer("--replicas", "4") as balancer, Browser("--window-size=1366,1000") as browser:
+        balancer.settled(4)
+        open_page(browser, balancer)
+        remove = "document.querySelector('#replicas button:last-child')"
+        point = browser.value(f"(({{ x, y }}) => ({{ x: x + 9, y: y + 9 }}))({remove}.getBoundingClientRect())")
+        press_mouse(browser, point, 1)
+        shows(browser, "#replicas tr", "Server-2")
+        browser.until(f"{remove}.matches(':enabled')", "the buttons are enabled again")
+        assert browser.value(f"document.elementFromPoint({point['x']}, {point['y']}) === {remove}")
+        press_mouse(browser, point, 2)
+        add_replica(browser, "A", "There are 4 replicas.")
+        shows(browser, "#replicas tr:last-child", "A\t")
+
+        # A double tap can arrive as two single clicks. The second one here comes as soon as the rows have moved.
+        browser.value(f"new MutationObserver(() => {remove}.click()).observe(replicas, {{ childList: true }})")
+        press_mouse(browser, point, 1)
+        shows(browser, "#replicas tr", "Server-3")
+        shows(browser, "#outcome", "Server-2 was removed.")
+        assert balancer.names() == ["Server-3", "Server-4", "A"]
+
+
+def test_errors_say_what_is_allowed_and_what_to_do():
+    with Balancer("--replicas", "1") as balancer, Browser() as browser:
+        open_page(browser, balancer)
+        add_replica(browser, "Server-1", "Enter a name that is not in the list.")
+        for name in ["my server", "-a", "x" * 64]:
+            add_replica(browser, name, "A name has up to 63 characters")
+            assert browser.value("document.querySelector('#add input').value") == name
+        add_replica(browser, "9_a.B-" + "x" * 57, "There are 2 replicas.")
+
+        # The page's reads now time out after a second.
+        browser.value("{ const timeout = AbortSignal.timeout; AbortSignal.timeout = () => timeout(1000); }")
+        freeze(balancer.process)
+        try:
+            click(browser, "#reload")
+            shows(browser, "#outcome .bad", "Check whether it has made the change")
+        finally:
+            balancer.process.send_signal(signal.SIGCONT)
 
 
 def test_the_page_works_with_a_read_only_token():

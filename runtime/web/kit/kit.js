@@ -63,66 +63,217 @@ const kit = (() => {
     };
   }
 
-  // ---- live values
+  // ---- requests
 
-  const HELD_BACK_MS = 2000;
+  /** A read is abandoned after this time, and a silent stream is opened again. It leaves room for a slow link. */
+  const TIMEOUT_MS = 30000;
+  const NOT_RESPONDING = "The server is not responding.";
+
+  /** Aborts the changes in progress. A deploy may take minutes, so a change is abandoned only when a read times out. */
+  let changes = new AbortController();
+
+  function parse(text) {
+    try {
+      return JSON.parse(text);
+    } catch {
+      return text;
+    }
+  }
 
   /**
-   * Listens to a stream of events while the page is seen, and not while it is hidden or paused: who does not look
-   * costs the server nothing. `heard(value, kind)` gets each event's JSON. Comes back by itself.
+   * Sends a request with the options of `fetch`, and returns the response's JSON, or else its text. If the server refuses
+   * the request, the error has the server's message and the `status`.
    */
-  function live(address, heard, kinds = []) {
-    let source = null;
-    let paused = false;
-    const state = (name, text) => {
-      for (const place of document.querySelectorAll("[data-kit=state]")) {
-        place.dataset.state = name;
-        say(place, text);
+  async function request(address, options = {}) {
+    const is_read = (options.method ?? "GET") === "GET";
+    const signal = is_read ? AbortSignal.timeout(TIMEOUT_MS) : changes.signal;
+    let response, body;
+    try {
+      // A relative URL would inherit credentials from the page's URL, which `fetch` refuses.
+      response = await fetch(new URL(address, location.origin), { cache: "no-store", ...options, signal });
+      body = parse(await response.text());
+    } catch {
+      if (is_read && signal.aborted) {
+        changes.abort();
+        changes = new AbortController();
       }
+      throw new Error(is_read ? NOT_RESPONDING : `${NOT_RESPONDING} Check whether it has made the change before you try again.`);
+    }
+    const { status, headers } = response;
+    if (status < 400) return body;
+    const reason = headers.get("Content-Type")?.startsWith("text/plain") ? body : (body?.message ?? body?.detail ?? body?.error);
+    const message = String(reason || `The server responded with status ${status}.`).replace(/^<Error> /, "").trim();
+    throw Object.assign(new Error(message), { status });
+  }
+
+  /** Like `request`, with an optional JSON body. */
+  function ask(method, address, body) {
+    if (body === undefined) return request(address, { method });
+    return request(address, { method, headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+  }
+
+  // ---- live values
+
+  /** The page marks its values as old if an update is this late. It still waits for the update, up to TIMEOUT_MS. */
+  const LATE_MS = 5000;
+  /** The interval between two attempts to connect, and the default interval between two polls. */
+  const INTERVAL_MS = 2000;
+
+  /** The streams and polls that update the page. The page is live only while all of them work. */
+  const feeds = [];
+  const warning = element("p", { class: "stale-warning", role: "alert" });
+  let updated_at = new Date();
+  let is_paused = false;
+
+  const is_watched = () => !is_paused && !document.hidden;
+  const is_stale = () => feeds.some((feed) => feed.problem);
+
+  function current_state(problem) {
+    if (!is_watched()) return ["paused", "paused"];
+    if (problem) return ["lost", problem === NOT_RESPONDING ? "no connection" : "refused"];
+    return feeds.every((feed) => feed.is_current) ? ["live", "live"] : ["connecting", "connecting"];
+  }
+
+  function show_state() {
+    // A reason from the server is more useful than the lack of a response.
+    const problems = feeds.map((feed) => feed.problem).filter(Boolean);
+    const problem = problems.find((text) => text !== NOT_RESPONDING) ?? problems[0];
+    const [name, text] = current_state(problem);
+    for (const place of document.querySelectorAll("[data-kit=state]")) {
+      place.dataset.state = name;
+      say(place, text);
+    }
+    document.body.classList.toggle("stale", Boolean(problem));
+    if (!problem) return warning.remove();
+    const time = updated_at.toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
+    say(warning, `The values on this page are old. Their last update was on ${time}. ${problem[0].toUpperCase()}${problem.slice(1)}`);
+    if (!warning.isConnected) document.querySelector("header.bar")?.append(warning);
+  }
+
+  /** Registers a stream or a poll. It is stopped while the page is hidden or paused, so that it costs the server nothing. */
+  function add_feed(start, stop) {
+    if (feeds.length === 0) watch_page();
+    let late = 0;
+    function report(is_current, problem) {
+      clearTimeout(late);
+      late = 0;
+      Object.assign(feed, { is_current, problem });
+      if (is_current && !is_stale()) updated_at = new Date();
+      show_state();
+    }
+    const feed = {
+      is_current: false,
+      problem: "",
+      expect: () => (late ||= setTimeout(feed.fail, LATE_MS)),
+      succeed: () => report(true, ""),
+      fail: (problem = NOT_RESPONDING) => report(false, problem),
+      restart() {
+        stop();
+        report(false, feed.problem);
+        if (is_watched()) start();
+      },
     };
-    const take = (event) => {
-      state("live", "live");
-      heard(JSON.parse(event.data), event.type);
-    };
-    function open() {
-      if (source || paused || document.hidden) return;
+    feeds.push(feed);
+    return feed;
+  }
+
+  function watch_page() {
+    const restart = () => feeds.forEach((feed) => feed.restart());
+    const buttons = document.querySelectorAll("[data-kit=pause]");
+    function toggle() {
+      is_paused = !is_paused;
+      for (const button of buttons) {
+        say(button, is_paused ? "Resume" : "Pause");
+        button.setAttribute("aria-pressed", String(is_paused));
+      }
+      restart();
+    }
+    document.addEventListener("visibilitychange", restart);
+    for (const button of buttons) button.addEventListener("click", toggle);
+    keys.set("p", toggle);
+  }
+
+  /** Returns the message of an error, and logs the error if it is a fault of the page's script. */
+  function problem_of(error) {
+    if (error.constructor !== Error) reportError(error);
+    return error.message;
+  }
+
+  /**
+   * Calls `update` again and again, and marks the page's values as old while it fails or is late. Returns a function that
+   * calls it at once. Calls can therefore overlap, and `update` should drop its result unless `is_newest()` is true.
+   */
+  function poll(update, interval_ms = () => INTERVAL_MS) {
+    let timer = setTimeout(() => feed.restart());
+    let newest = 0;
+    const feed = add_feed(refresh, () => clearTimeout(timer));
+    async function refresh() {
+      clearTimeout(timer);
+      const number = ++newest;
+      const is_newest = () => number === newest;
+      feed.expect();
+      const problem = await update(is_newest).then(() => "", problem_of);
+      if (!is_newest()) return;
+      if (problem) feed.fail(problem);
+      else feed.succeed();
+      if (is_watched()) timer = setTimeout(refresh, interval_ms());
+    }
+    return refresh;
+  }
+
+  /**
+   * Passes the JSON of each server-sent event to `on_event`, and reconnects if the stream or `on_event` fails. The page's
+   * values are marked as old when the events stop. A stream that has events only when something changes therefore needs a
+   * `probe`, which is an address that is polled to see whether the server still responds.
+   */
+  function live(address, on_event, { probe } = {}) {
+    let source = null;
+    let timer = 0;
+    const feed = add_feed(connect, close);
+    function close() {
+      clearTimeout(timer);
+      source?.close();
+    }
+    function expect_event() {
+      feed.expect();
+      timer = setTimeout(connect, TIMEOUT_MS);
+    }
+    function on_progress() {
+      clearTimeout(timer);
+      feed.succeed();
+      if (!probe) expect_event();
+    }
+    function on_failure(problem) {
+      close();
+      feed.fail(problem);
+      if (is_watched()) timer = setTimeout(connect, INTERVAL_MS);
+    }
+    function connect() {
+      close();
+      expect_event();
       source = new EventSource(address);
-      source.onmessage = take;
-      for (const kind of kinds) source.addEventListener(kind, take);
-      source.onerror = () => {
-        state("lost", "no connection");
-        if (source && source.readyState === EventSource.CLOSED) {
-          close();
-          setTimeout(open, HELD_BACK_MS);
+      source.onopen = probe ? on_progress : null;
+      source.onerror = () => on_failure();
+      source.onmessage = async (event) => {
+        on_progress();
+        try {
+          await on_event(JSON.parse(event.data));
+        } catch (error) {
+          on_failure(problem_of(error));
         }
       };
     }
-    function close() {
-      if (source) source.close();
-      source = null;
+    if (probe) {
+      poll(async () => {
+        await request(probe).catch((error) => {
+          // If the server's machine has restarted, the stream is dead, although the browser has seen no error.
+          if (!error.status && source?.readyState === EventSource.OPEN) on_failure();
+          throw error;
+        });
+      });
     }
-    function settle() {
-      if (paused || document.hidden) {
-        close();
-        state("paused", "paused");
-      } else {
-        open();
-      }
-    }
-    function toggle() {
-      paused = !paused;
-      for (const button of document.querySelectorAll("[data-kit=pause]")) {
-        say(button, paused ? "Resume" : "Pause");
-        button.setAttribute("aria-pressed", String(paused));
-      }
-      settle();
-    }
-    document.addEventListener("visibilitychange", settle);
     window.addEventListener("pagehide", close);
-    for (const button of document.querySelectorAll("[data-kit=pause]")) button.addEventListener("click", toggle);
-    keys.set("p", toggle);
-    open();
-    return { toggle };
+    feed.restart();
   }
 
   // ---- tables
@@ -301,6 +452,8 @@ const kit = (() => {
       });
     }
     function push(at, values) {
+      // The clock of a server that has restarted may begin again.
+      if (at < points.at(-1)?.at) points.length = 0;
       points.push({ at, values });
       while (points.length && points[0].at < at - span_ms) points.shift();
       draw(at);
@@ -313,26 +466,6 @@ const kit = (() => {
     const power = 10 ** Math.floor(Math.log10(value));
     const found = [1, 2, 5, 10].find((step) => step * power >= value);
     return found * power;
-  }
-
-  // ---- asking the server
-
-  /** Sends JSON and gives JSON; a refusal is an error with the server's own words. */
-  async function ask(method, address, body) {
-    const answer = await fetch(address, {
-      method,
-      headers: body === undefined ? {} : { "Content-Type": "application/json" },
-      body: body === undefined ? undefined : JSON.stringify(body),
-    });
-    const text = await answer.text();
-    let value = text;
-    try {
-      value = JSON.parse(text);
-    } catch {
-      // Not JSON: the text itself is the answer.
-    }
-    if (!answer.ok) throw new Error(value.message || value.detail || text || answer.statusText);
-    return value;
   }
 
   // ---- keyboard and theme
@@ -378,5 +511,5 @@ const kit = (() => {
     for (const button of document.querySelectorAll("[data-kit=theme]")) button.addEventListener("click", other_theme);
   });
 
-  return { element, say, number, bytes, micros, share, whole, rates, live, table, bars, lines, ask, keys, colour };
+  return { element, say, number, bytes, micros, share, whole, rates, request, ask, poll, live, is_stale, table, bars, lines, keys, colour };
 })();

@@ -33,12 +33,13 @@ function show_times() {
 
 /** Follows the server's updates, and passes the newest jobs to `on_jobs` whenever they change. */
 export function follow_updates(/** @type {(rows: JobRows) => void} */ on_jobs) {
-  kit.live("/news", (/** @type {Update} */ update) => {
+  function on_update(/** @type {Update} */ update) {
     if (update.jobs !== undefined) on_jobs({ jobs: update.jobs, next: update.next ?? null });
     show_rows("nodes", update.nodes);
     kit.say("summary", update.summary);
     kit.say("limits", update.limits);
-  });
+  }
+  kit.live("/news", on_update, { probe: "/api/v1/nodes" });
   show_times();
-  setInterval(show_times, 1000);
+  setInterval(() => kit.is_stale() || show_times(), 1000);
 }

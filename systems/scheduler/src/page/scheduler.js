@@ -1,8 +1,9 @@
 // The script of a node's page and of the log pages.
+/* global kit */
 import { follow_updates, show_rows } from "./rows.js";
 import { is_confirmed } from "./view.js";
 
-function follow_log(/** @type {HTMLElement} */ log) {
+function open_log(/** @type {HTMLElement} */ log) {
   const source = new EventSource("/logging");
   source.onopen = () => log.replaceChildren();
   source.onmessage = (event) => {
@@ -10,6 +11,18 @@ function follow_log(/** @type {HTMLElement} */ log) {
     log.append(`${event.data}\n`);
     if (is_at_end) window.scrollTo(0, document.body.scrollHeight);
   };
+  return source;
+}
+
+/** Unlike `kit.live`, this keeps the stream open in a hidden tab, because a new stream would lose the reader's position. */
+function follow_log(/** @type {HTMLElement} */ log) {
+  let source = open_log(log);
+  kit.poll(async () => {
+    await kit.request("/icon.svg");
+    if (source.readyState !== EventSource.CLOSED) return;
+    source = open_log(log);
+    throw new Error("The server has refused to send its log.");
+  });
 }
 
 const log = document.getElementById("log");

@@ -70,15 +70,7 @@ export function show_problem(/** @type {unknown} */ problem) {
  * @param {string} path
  * @param {RequestInit} [options]
  */
-export async function request(path, options) {
-  // A relative URL would inherit credentials from the page's URL, which `fetch` refuses.
-  const response = await fetch(new URL(path, location.origin), { redirect: "manual", ...options }).catch(() => {
-    throw new Error("The server is not responding.");
-  });
-  const body = await response.json().catch(() => ({}));
-  if (response.status >= 400) throw new Error(body.error ?? `The server responded with status ${response.status}.`);
-  return body;
-}
+export const request = (path, options) => kit.request(path, { redirect: "manual", ...options });
 
 /** Asks the form's question, if it has one. */
 export const is_confirmed = (/** @type {HTMLFormElement | null} */ form) => !form?.dataset.confirm || confirm(form.dataset.confirm);
@@ -91,21 +83,16 @@ export const refresh = () => dispatchEvent(new Event("refresh"));
  * @template Reply
  * @param {() => string} path returns the path to load, or an empty text if the part needs no data
  * @param {(reply: Reply) => void} render
- * @param {string} error_id the element that shows errors
+ * @param {string} error_id the element that shows why the selection is invalid
  */
 export function keep_fresh(path, render, error_id) {
-  let timer = 0;
-  let newest = 0;
-  async function load() {
-    clearTimeout(timer);
-    const number = ++newest;
-    if (document.hidden || !path()) return;
+  async function update(/** @type {() => boolean} */ is_newest) {
+    if (!path()) return;
     const [outcome] = await Promise.allSettled([request(path())]);
-    if (number !== newest) return;
-    timer = setTimeout(load, REFRESH_MS);
-    if (outcome.status === "fulfilled") render(outcome.value);
-    else show(error_id, [kit.element("span", { class: "bad" }, message_of(outcome.reason))]);
+    if (!is_newest()) return;
+    if (outcome.status === "fulfilled") return render(outcome.value);
+    if (![400, 404].includes(outcome.reason.status)) throw outcome.reason;
+    show(error_id, [kit.element("span", { class: "bad" }, message_of(outcome.reason))]);
   }
-  addEventListener("refresh", load);
-  document.addEventListener("visibilitychange", load);
+  addEventListener("refresh", kit.poll(update, () => REFRESH_MS));
 }

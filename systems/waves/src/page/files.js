@@ -2,11 +2,7 @@
 "use strict";
 
 const files = (() => {
-  const text = async (address) => {
-    const answer = await fetch(address);
-    if (!answer.ok) throw new Error(`${address}: ${answer.statusText}`);
-    return answer.text();
-  };
+  const text = (address) => kit.request(address);
 
   /** The page with its styles and scripts inside, and `recorded` for it to play. */
   async function page_with(recorded) {
@@ -44,8 +40,9 @@ const files = (() => {
 
   /** The network becomes that of a file. Throws with the service's own words. */
   async function load(file) {
-    const answer = await fetch(`/topology?name=${encodeURIComponent(file.name)}`, { method: "POST", body: file });
-    if (!answer.ok) throw new Error(`${file.name}: ${(await answer.json()).message}`);
+    await kit.request(`/topology?name=${encodeURIComponent(file.name)}`, { method: "POST", body: file }).catch((error) => {
+      throw new Error(`${file.name}: ${error.message}`);
+    });
   }
 
   /** Takes topology files that are dropped anywhere on the page, or chosen with `input`. */

@@ -10,6 +10,8 @@
   const RECORDED_UNITS_MAX = 256;
   /** Browsers refuse more than some hundred changes of the address a minute. */
   const ADDRESS_MS = 250;
+  /** The clocks of the service and the browser differ by less than this fraction. */
+  const DRIFT_MAX = 0.01;
 
   const $ = (id) => document.getElementById(id);
   const { element, say } = kit;
@@ -17,6 +19,8 @@
 
   /** The service's answer to `/state`, or the file that this page was saved as. */
   let net = null;
+  /** The time on the page's clock at which the service's clock was zero. */
+  let origin_ms = 0;
   let history = null;
   /** The state now, and the one that is shown. */
   let live = null;
@@ -46,8 +50,15 @@
   async function on_update(update) {
     if (update.hello) {
       early = early || [];
-      const answer = await kit.ask("GET", "/state");
-      if (answer.label !== net.label) return location.replace("/");
+      const uptime_us = (performance.now() - origin_ms) * 1000;
+      const answer = await kit.ask("GET", "/state").catch((error) => {
+        // The kit reconnects, and the new stream begins with another hello.
+        early = null;
+        throw error;
+      });
+      // A service that has restarted has lost the added units, and uses the IDs of earlier waves again.
+      const has_restarted = answer.at_us < uptime_us * (1 - DRIFT_MAX);
+      if (has_restarted || answer.label !== net.label) return location.replace("/");
       const later = early || [];
       early = null;
       take({ at_us: answer.at_us, sync: timeline.begin(answer) });
@@ -306,6 +317,7 @@
   async function start() {
     const recorded = files.recorded();
     net = recorded || await kit.ask("GET", "/state");
+    if (!recorded) origin_ms = performance.now() - net.at_us / 1000;
     history = timeline.keep(net);
     live = timeline.begin(net);
     view = live;
@@ -322,7 +334,7 @@
     say("label", `${net.label || "a network"} · ${kit.whole(net.units.length)} units, ${kit.whole(net.links.length)} links on ${net.cores} cores · balancer ${net.balancer || "none"}`);
     plot.push(net.at_us / 1000, { discrepancy: discrepancy(live) });
     await restore_from_address();
-    kit.live("/events", on_update);
+    kit.live("/events", on_update, { probe: "/healthz" });
     const load = (file) => files.load(file).then(() => location.replace("/"), trouble);
     files.on_drop($("file"), load);
     for (const [name, id] of [["e", "echo"], ["f", "finn"], ["b", "balance"], ["a", "tasks-10"]]) kit.keys.set(name, () => $(id).click());

@@ -1,6 +1,6 @@
 // The admin page's panels for applications, versions, status codes, output and certificates.
 /* global kit */
-import { date, fill_table, find, input, latency, link_to, paged_table } from "./view.js";
+import { date, fill_table, find, input, latency, link_to, paged_table, show_outcome } from "./view.js";
 
 /** @typedef {import("./view.js").Cell} Cell */
 
@@ -118,10 +118,9 @@ export async function change_version(event, app) {
   const { id, textContent } = event.submitter ?? find("deploy");
   const percent = id === "deploy" ? input("canary").value : "";
   if (!confirm(`${textContent} ${app}${percent && ` as a canary with ${percent} %`}?`)) return;
-  kit.say("version-outcome", `${app}: ${id} in progress…`);
   const address = `/apps/${app}/${id}${percent && `?canary=${percent}`}`;
-  const { message } = await kit.ask("POST", address).catch((error) => error);
-  kit.say("version-outcome", message);
+  const change = kit.ask("POST", address).then(({ message }) => message);
+  await show_outcome("version-outcome", `${app}: ${id} in progress…`, change);
 }
 
 /**

@@ -1,6 +1,6 @@
 // The admin page's refresh loop, its table of replicas and its Balancing tab. Values become text, never markup.
 import * as overview from "./overview.js";
-import { find, latency, selection, show_tab } from "./view.js";
+import { find, latency, selection, show_outcome, show_tab } from "./view.js";
 
 const EVERY_MS = 1000;
 /** A report takes time on core 0 for each application, so the page refreshes less often if there are many. */
@@ -11,6 +11,19 @@ const PROBLEMS_MAX = 100;
 const KINDS = { healthy: "good", starting: "warn", suspect: "warn", draining: "warn", ejected: "bad", unhealthy: "bad", dead: "bad" };
 /** The bound that /explain reports when the load factor is 0. */
 const NO_BOUND = 2 ** 32 - 1;
+/** How long the buttons of the replicas stay disabled after a click, and after their rows have moved. */
+const HOLD_MS = 1000;
+/** The rule of `is_hostname` in control/replica_names.rs. */
+const REPLICA_NAME = /^[a-z0-9][\w.-]{0,62}$/i;
+/** A description of each algorithm of /replicas, and the options that select it. */
+const ALGORITHMS = {
+  rendezvous: ["Rendezvous hashing", "--ring rendezvous"],
+  maglev: ["Maglev hashing", "--ring maglev"],
+  p2c: ["The less busy of two random replicas", "--ring p2c"],
+  "slots512, pair 0": ["Small hash ring, simple polynomials", "--ring slots512"],
+  "slots512, pair 1": ["Small hash ring, polynomials with primes", "--ring slots512 --slots512-pair 1"],
+  "slots512, pair 2": ["Small hash ring, SHA-256", "--ring slots512 --slots512-pair 2"],
+};
 
 const rate = kit.rates();
 let lines;
@@ -21,10 +34,8 @@ const bars = new Map();
 const colours = new Map();
 /** The name of the application that is shown. It is empty if the balancer has no applications. */
 let shown = null;
-/** The number of the latest refresh. The results of earlier ones are dropped. */
-let refreshes = 0;
-let timer;
-let is_paused = false;
+let interval_ms = EVERY_MS;
+let hold_timer;
 /** Somebody else runs the replicas: they are added by their addresses, and cannot be killed. */
 let is_static = false;
 
@@ -43,31 +54,51 @@ function colour(name) {
   return kit.colour(colours.get(name));
 }
 
-function show_state(name, text) {
-  const place = document.querySelector("[data-kit=state]");
-  place.dataset.state = name;
-  kit.say(place, text);
-}
-
 // ---- buttons
 
-async function run(promise, done) {
-  try {
-    const answer = await promise;
-    kit.say("outcome", done(answer));
-  } catch (error) {
-    kit.say("outcome", error.message);
-  }
+/** Sends a change, and shows its outcome. `done` returns the text for a successful response. */
+async function run(pending, request, done) {
+  await show_outcome("outcome", pending, request.then(done));
   refresh();
 }
 
-const remove = (name) => run(kit.ask("DELETE", of_app("/rm"), { n: 1, hostnames: [name] }), () => `${name} was removed.`);
-const kill = (name) =>
-  run(kit.ask("POST", of_app(`/kill?hostname=${encodeURIComponent(name)}`)), () => `${name} was killed; it will be replaced under the same name.`);
-const add = (names) =>
-  run(kit.ask("POST", of_app("/add"), { n: 1, hostnames: names }), (answer) => `There are ${answer.message.N} replicas.`);
+/** Disables Kill and Remove for a moment, because a click that was aimed at one replica could hit the next one. */
+function hold_buttons() {
+  find("replica-table").disabled = true;
+  clearTimeout(hold_timer);
+  hold_timer = setTimeout(() => (find("replica-table").disabled = false), HOLD_MS);
+}
+
+function remove(name) {
+  hold_buttons();
+  run(`Removing ${name}…`, kit.ask("DELETE", of_app("/rm"), { n: 1, hostnames: [name] }), () => `${name} was removed.`);
+}
+
+function kill(name) {
+  hold_buttons();
+  const request = kit.ask("POST", of_app(`/kill?hostname=${encodeURIComponent(name)}`));
+  run(`Killing ${name}…`, request, () => `${name} was killed; it will be replaced under the same name.`);
+}
+
+/** Checks the name first, because the errors of /add have a fixed text, which does not say what is allowed. */
+async function request_addition(name) {
+  if (rows.has(name)) throw new Error(`${name} is already a replica. Enter ${is_static ? "an address" : "a name"} that is not in the list.`);
+  if (name && !is_static && !REPLICA_NAME.test(name)) {
+    throw new Error("A name has up to 63 characters: A to Z, a to z, digits, hyphens, underscores and dots. It starts with a letter or a digit.");
+  }
+  return kit.ask("POST", of_app("/add"), { n: 1, hostnames: name ? [name] : [] });
+}
+
+function add(field) {
+  const typed = field.value;
+  run("Adding a replica…", request_addition(typed.trim()), ({ message }) => {
+    if (field.value === typed) field.value = "";
+    return message.N === 1 ? "There is 1 replica." : `There are ${message.N} replicas.`;
+  });
+}
+
 const reload = () =>
-  run(kit.ask("POST", "/reload"), (answer) => answer.message.held_back.join("; ") || "The configuration was reloaded.");
+  run("Reloading…", kit.ask("POST", "/reload"), (answer) => answer.message.held_back.join("; ") || "The configuration was reloaded.");
 
 // ---- replicas
 
@@ -102,7 +133,10 @@ function show_replicas(all) {
     kit.say(cells[6], kit.whole(each.requests));
     kit.say(cells[7], kit.number(each.rate));
   }
-  remove_missing(rows, all, ({ row }) => row.remove());
+  remove_missing(rows, all, ({ row }) => {
+    row.remove();
+    hold_buttons();
+  });
 }
 
 function show_problems(sentences) {
@@ -149,6 +183,13 @@ function remove_missing(map, all, end) {
 
 // ---- algorithms
 
+function describe_shares(shares) {
+  if (shares.length === 0) return "no replicas";
+  const least = kit.share(Math.min(...shares));
+  const most = kit.share(Math.max(...shares));
+  return least === most ? `${most} each` : `smallest ${least}, largest ${most}`;
+}
+
 function show_algorithms(rings, used, names, ideals) {
   find("rings").replaceChildren(
     ...Object.entries(rings).map(([ring, computed]) => {
@@ -159,11 +200,11 @@ function show_algorithms(rings, used, names, ideals) {
         made.style.cssText = `width:${100 * share}%;background:${colour(names[index])}`;
         return made;
       });
-      const [most, least] = [Math.max(...shares), Math.min(...shares)];
-      const figure = shares.length ? `${kit.share(least)} to ${kit.share(most)}` : "–";
-      const stack = kit.element("div", { class: "stack", role: "img", "aria-label": `${ring}: ${figure}` }, ...parts);
-      const name = ring === used ? `▸ ${ring}` : ring;
-      const row = kit.element("div", { class: "row" }, kit.element("span", {}, name), stack);
+      const [name, options] = ALGORITHMS[ring];
+      const figure = describe_shares(shares);
+      const stack = kit.element("div", { class: "stack", role: "img", "aria-label": `${name}: ${figure}` }, ...parts);
+      const label = kit.element("span", {}, ring === used ? `${name} (in use)` : name, kit.element("code", {}, options));
+      const row = kit.element("div", { class: "row" }, label, stack);
       row.append(kit.element("span", { class: "figure" }, figure));
       row.classList.toggle("used", ring === used);
       return row;
@@ -204,7 +245,7 @@ function show(data, app) {
   const at_ms = performance.now();
   const all = data.replicas.map((each) => ({ ...each, rate: rate(`${name}/${each.hostname}`, each.requests, at_ms) }));
   const healthy = all.filter((each) => each.state === "healthy").length;
-  kit.say("algorithm", `Algorithm: ${data.ring}. Hash key: ${data.key}.`);
+  kit.say("algorithm", `Algorithm: ${ALGORITHMS[data.ring][0]}. The key of a request is ${data.key}.`);
   kit.say("rate", kit.number(rate(name, traffic.requests, at_ms)));
   kit.say("rate-more", `${kit.whole(traffic.requests)} since startup`);
   kit.say("p50", latency(traffic.p50_us));
@@ -255,40 +296,25 @@ function show_all({ apps, app, data, output, certificates, problems }) {
   ]);
 }
 
-async function refresh() {
-  clearTimeout(timer);
-  const number = ++refreshes;
-  const result = await load().catch((error) => ({ error, apps: [] }));
-  if (number !== refreshes) return;
-  timer = setTimeout(refresh_if_watched, Math.max(EVERY_MS, result.apps.length * MS_PER_APPLICATION));
-  if (result.error instanceof TypeError) {
-    show_state("lost", "no connection");
-  } else if (result.error) {
-    show_state("lost", "refused");
-    show_problems([result.error.message]);
-  } else {
-    show_all(result);
-    if (!is_paused) show_state("live", "live");
-  }
+async function update(is_newest) {
+  const result = await load();
+  if (!is_newest()) return;
+  interval_ms = Math.max(EVERY_MS, result.apps.length * MS_PER_APPLICATION);
+  show_all(result);
 }
 
-function refresh_if_watched() {
-  if (!is_paused && !document.hidden) refresh();
+const refresh = kit.poll(update, () => interval_ms);
+
+function ignore_second_click(event) {
+  if (event.detail < 2 || !event.target.closest("button")) return;
+  event.preventDefault();
+  event.stopPropagation();
 }
 
-function pause() {
-  is_paused = !is_paused;
-  kit.say("pause", is_paused ? "Resume" : "Pause");
-  find("pause").setAttribute("aria-pressed", String(is_paused));
-  if (is_paused) show_state("paused", "paused");
-  else refresh();
-}
-
+find("replica-panel").addEventListener("click", ignore_second_click, { capture: true });
 find("add").addEventListener("submit", (event) => {
   event.preventDefault();
-  const name = event.target.hostname.value.trim();
-  event.target.hostname.value = "";
-  add(name ? [name] : []);
+  add(event.target.hostname);
 });
 find("explain").addEventListener("submit", async (event) => {
   event.preventDefault();
@@ -302,13 +328,9 @@ find("explain").addEventListener("submit", async (event) => {
   }
 });
 find("reload").addEventListener("click", reload);
-find("pause").addEventListener("click", pause);
-kit.keys.set("p", pause);
 find("change-version").addEventListener("submit", (event) => overview.change_version(event, shown).then(refresh));
-document.addEventListener("visibilitychange", refresh_if_watched);
 window.addEventListener("hashchange", () => {
   show_tab();
   refresh();
 });
 show_tab();
-refresh();

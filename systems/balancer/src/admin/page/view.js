@@ -14,6 +14,17 @@ export const latency = (/** @type {number} */ micros) => (micros > 0 ? kit.micro
 export const date = (/** @type {number | null} */ seconds) =>
   seconds ? new Date(seconds * 1000).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "short" }) : "–";
 
+/**
+ * Shows the text `pending` until a change has ended, and then its result or its error.
+ * @param {string} id
+ * @param {string} pending
+ * @param {Promise<string>} change
+ */
+export async function show_outcome(id, pending, change) {
+  find(id).replaceChildren(pending);
+  find(id).replaceChildren(await change.catch((error) => kit.element("span", { class: "bad" }, error.message)));
+}
+
 /** Returns the selection. It is kept in the URL's fragment, so that bookmarks and the Back button work. */
 export const selection = () => new URLSearchParams(location.hash.slice(1));
 

@@ -10,7 +10,6 @@ const FILTERS = ["state", "function", "group"];
 /** The list starts with the first number of tasks, and "Show more" doubles it up to the second. */
 const LISTED_FIRST = 100;
 const LISTED_MAX = 3200;
-const REFRESH_MS = 2000;
 
 let listed = LISTED_FIRST;
 /** @type {string[]} */
@@ -105,22 +104,13 @@ async function refresh_workers(/** @type {WorkerList} */ worker_list) {
   return missing.join("\n");
 }
 
-async function refresh() {
-  try {
-    /** @type {WorkerList} */
-    const worker_list = kit.ask("GET", "/workers");
-    const others = [refresh_tasks(worker_list), refresh_summary(), refresh_functions(), refresh_names(), refresh_groups()];
-    const [missing] = await Promise.all([refresh_workers(worker_list), ...others]);
-    show_message("trouble", missing);
-  } catch (error) {
-    show_message("trouble", error instanceof TypeError ? "The service is not responding." : error);
-  }
-}
-
-async function keep_refreshing() {
-  if (!document.hidden && !document.querySelector("[data-kit=pause][aria-pressed=true]")) await refresh();
-  setTimeout(keep_refreshing, REFRESH_MS);
-}
+const refresh = kit.poll(async () => {
+  /** @type {WorkerList} */
+  const worker_list = kit.ask("GET", "/workers");
+  const others = [refresh_tasks(worker_list), refresh_summary(), refresh_functions(), refresh_names(), refresh_groups()];
+  const [missing] = await Promise.all([refresh_workers(worker_list), ...others]);
+  show_message("trouble", missing);
+});
 
 function show_selection() {
   for (const filter of FILTERS) field(filter).value = selection().get(filter) ?? "";
@@ -160,5 +150,4 @@ window.addEventListener("hashchange", () => {
   refresh();
 });
 show_selection();
-keep_refreshing();
 kit.live("/live", on_metrics);
