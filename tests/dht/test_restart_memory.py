@@ -35,7 +35,7 @@ def cores(count):
 
 @pytest.fixture(scope="module")
 def key_of_each_core():
-    with Server(*cores(2)) as server:
+    with Server(*AS_CLUSTER, *cores(2)) as server:
         ranges = ask(server.cores[0], "CLUSTER", "SLOTS")
     ports = {slot: at[1] for first, last, at in ranges for slot in range(first, last + 1)}
     return [next(key for key in range(100) if ports[key_slot(b"%d" % key)] == port) for _, port in server.cores]
