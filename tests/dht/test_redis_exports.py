@@ -250,7 +250,9 @@ def test_redis_and_valkey_are_exported(reference):
             check_commands(export(source), Server(), expected)
         else:
             # The snapshot would replace the server's dump.rdb, which only `--rdb` may do.
-            done = subprocess.run([DHT, "export", place(source)], capture_output=True, timeout=WAIT_SECONDS_MAX)
+            done = subprocess.run(
+                [DHT, "export", place(source)], check=False, capture_output=True, timeout=WAIT_SECONDS_MAX
+            )
             assert (done.returncode, done.stdout) == (5, b"") and b"--scan" in done.stderr
         check_commands(export(source, "--scan"), Server(), expected)
         check_file(export(source, "--rdb"), reference.program, expected)
