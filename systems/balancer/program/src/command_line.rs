@@ -1,7 +1,7 @@
 //! Splits the command of a replica, a worker or a release into words. No shell runs a command, so syntax that needs one is refused.
 
-const VARIABLE: &str = "no shell runs the command, so a variable in it would stay as text: write sh -c 'exec …', or put the \
-                        argument in single quotes if the program expects that text";
+const VARIABLE: &str = "no shell runs the command, so a variable in it would stay as text: write {port} for $PORT, use \
+                        sh -c 'exec …' for other variables, or put the argument in single quotes if the program expects that text";
 
 /// Like [`words`], but refuses the operators of a shell, which would silently become arguments.
 pub(super) fn shell_free_words(text: &str) -> Result<Vec<Box<str>>, String> {
