@@ -80,6 +80,13 @@ def test_a_replica_reads_everything_but_the_secrets(under):
         assert all((site.folder / name).read_text() for name in SECRETS)
 
 
+def test_keys_are_hidden_without_sections():
+    with serving(CONFIG.replace(SHOP, 'port = 0\nadmin-port = 0\nhealth-path = "/"\n')) as site:
+        assert readable(site, ["tokens", "key.pem", "env"]) == ["env"]
+        site.balancer.upgrade()
+        assert readable(site, ["tokens", "key.pem", "env"]) == ["env"]
+
+
 def test_a_write_to_a_hidden_file_fails():
     with serving(CONFIG + 'worker-command = "sh ../renew"\n') as site:
         (site.folder / "renew").write_text("echo new > ../key.pem || touch ../refused; exec sleep 600")
@@ -90,16 +97,33 @@ def test_a_write_to_a_hidden_file_fails():
 @pytest.mark.parametrize(
     ("setting", "env", "visible"),
     [
-        ("release-command = \"sh -c 'test -r ../key.pem'\"\n", "A=1", ["key.pem"]),
+        ("release-command = \"sh -c 'grep -q PRIVATE ../key.pem'\"\n", "A=1", []),
         ("", "TOKEN_FILE=../tokens", ["tokens"]),
         ("hide-keys = false\n", "A=1", SECRETS),
     ],
     ids=["command", "variable", "off"],
 )
-def test_an_application_keeps_the_files_that_it_asks_for(setting, env, visible):
+def test_a_process_keeps_the_files_that_it_asks_for(setting, env, visible):
     with serving(CONFIG + setting, env=env) as site:
         deploy(site)
         assert readable(site) == visible
+
+
+def test_an_earlier_version_keeps_its_files_in_a_rollback():
+    with serving(env="KEY=../key.pem") as site:
+        (site.folder / "env").write_text("TOKENS=../tokens")
+        deploy(site)
+        assert readable(site) == ["tokens"]
+        assert site.balancer.ask("POST", "/apps/shop/rollback", port=site.balancer.admin)[0] == 200
+        assert readable(site) == ["key.pem"]
+
+
+def test_code_in_the_state_directory_stays_visible():
+    with serving() as site:
+        (site.folder / "state/apps/blog").mkdir()
+        (site.folder / "state/apps/blog/views.py").write_text("")
+        deploy(site)
+        assert readable(site, ["key.pem", "state/apps/blog/views.py"]) == ["state/apps/blog/views.py"]
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,6 @@ use super::config::replica_env;
 use super::env_file;
 use super::handling_options::Replicas;
 use super::options::{Section, Serve};
-use super::secrets::{self, Secrets};
 use super::state::State;
 use balancer::{Application, Config, Driver, History};
 use cli::process::logs::{self, Level};
@@ -34,11 +33,13 @@ impl Serve {
         config.allows_no_sites = self.allow_no_sites;
         // The replicas of all applications inherit the environment from the top-level settings.
         config.replicas.inherited_variables = replica_env();
-        let secrets = Secrets::of(self);
+        let secrets = self.paths_to_hide();
         let Some(sections) = &self.sections else {
             self.check_demo_protocol(&config)?;
             self.read_replica_files(&mut config, state)?;
-            secrets.hide_from(&mut config, self);
+            if self.hide_keys {
+                config.replicas.hidden_paths = secrets;
+            }
             // Without sections, no shell starts the replicas.
             warn_of_lost_variables("--replica-env-file", &config, true);
             return Ok(config);
@@ -60,7 +61,9 @@ impl Serve {
                 }
                 Err(error) => return Err(place.locate(error)),
             };
-            secrets.hide_from(&mut own, args);
+            if args.hide_keys {
+                own.replicas.hidden_paths.clone_from(&secrets);
+            }
             let mut app = Application::new(&place.name, route.clone(), own);
             app.image_id = args.image_id(&app.config);
             app.problem = unreadable.or(problem);
@@ -82,7 +85,6 @@ impl Serve {
     pub(super) fn repair(&self, app: &Application, state: &State) -> Option<Application> {
         let mut config = Config::clone(&app.config);
         self.prepare_version(&mut config, state).ok()?;
-        secrets::reveal_named(&mut config);
         let mut repaired = Application::new(&app.name, app.route.clone(), config);
         repaired.saved = state.load(&app.name).ok()?;
         repaired.image_id = self.image_id(&repaired.config);

@@ -2,11 +2,11 @@
 //! it has saved. The supervisor hides them from each process that runs as the balancer's user.
 
 use super::options::Serve;
-use balancer::{Config, Driver};
+use balancer::{Driver, ReplicaConfig};
 use cli::process::logs::{self, Level};
 use cli::sandbox::user_namespaces;
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -26,55 +26,46 @@ pub(super) fn try_hiding() {
     });
 }
 
-/// The absolute paths to hide.
-pub(super) struct Secrets(Vec<Box<str>>);
-
-impl Secrets {
-    /// Returns no paths if this machine cannot hide them.
-    pub(super) fn of(args: &Serve) -> Self {
-        if HIDING.get() != Some(&Ok(())) {
-            return Self(Vec::new());
-        }
-        let state = args
-            .state_directory()
-            .into_iter()
-            .flat_map(|state| ["acme", "apps"].map(|name| state.join(name)));
-        let paths = state.chain(args.secret_files().into_iter().take(PATHS_MAX).cloned());
-        Self(paths.filter_map(|path| Some(std::path::absolute(path).ok()?.to_str()?.into())).collect())
-    }
-
-    /// Hides the paths from an application, whose options are `args`.
-    pub(super) fn hide_from(&self, app: &mut Config, args: &Serve) {
-        if args.hide_keys {
-            app.replicas.hidden_paths.clone_from(&self.0);
-            reveal_named(app);
-        }
-    }
+/// Returns the paths to hide from a process that is about to start. The process keeps those that it names, and therefore needs.
+///
+/// This is decided for each start, because a rollback runs a command and variables that the configuration no longer has.
+pub(super) fn hidden_from(process: &ReplicaConfig) -> Vec<Box<str>> {
+    let named = named_paths(process);
+    let is_needed = |path: PathBuf| named.contains(&path) || is_shared(&path);
+    let mut hidden = process.hidden_paths.clone();
+    hidden.retain(|path| !fs::canonicalize(&**path).is_ok_and(is_needed));
+    hidden
 }
 
-/// Gives an application back the paths that it names itself, and therefore needs.
-pub(super) fn reveal_named(app: &mut Config) {
-    if app.replicas.hidden_paths.is_empty() {
-        return;
-    }
-    let named = named_paths(app);
-    let is_named = |hidden: PathBuf| named.iter().any(|path| path.starts_with(&hidden));
-    app.replicas
-        .hidden_paths
-        .retain(|path| named.is_empty() || !std::fs::canonicalize(&**path).is_ok_and(is_named));
+/// Whether `path` is an `apps` directory in which the operator keeps applications. The balancer stores only plain files there.
+fn is_shared(path: &Path) -> bool {
+    path.ends_with("apps")
+        && fs::read_dir(path).into_iter().flatten().flatten().any(|entry| entry.path().is_dir())
 }
 
-/// Returns an application's directory, and the existing paths that its commands and its env file mention.
-fn named_paths(app: &Config) -> Vec<PathBuf> {
-    let Driver::Process { command, .. } = &app.replicas.driver else { return Vec::new() };
-    let commands = app.lifecycle.workers.iter().chain(&app.lifecycle.release_command).chain([command]);
-    let texts = commands.flatten().chain(app.replicas.variables.iter().map(|(_, value)| value));
-    let words = texts.flat_map(|text| text.split(SEPARATORS).chain([&**text])).chain(["."]);
-    let directory = Path::new(app.replicas.directory.as_deref().unwrap_or("."));
-    words.collect::<BTreeSet<_>>().into_iter().flat_map(|word| directory.join(word).canonicalize()).collect()
+/// Returns a process's directory and the existing paths that its command and its variables mention, with the directories above them.
+fn named_paths(process: &ReplicaConfig) -> BTreeSet<PathBuf> {
+    let Driver::Process { command, .. } = &process.driver else { return BTreeSet::new() };
+    let texts = command.iter().chain(process.variables.iter().map(|(_, value)| value));
+    let words: BTreeSet<_> =
+        texts.flat_map(|text| text.split(SEPARATORS).chain([&**text])).chain(["."]).collect();
+    let directory = Path::new(process.directory.as_deref().unwrap_or("."));
+    let paths = words.into_iter().flat_map(|word| directory.join(word).canonicalize());
+    paths.flat_map(|path| path.ancestors().map(PathBuf::from).collect::<Vec<_>>()).collect()
 }
 
 impl Serve {
+    /// Returns the absolute paths of the balancer's secrets, or none if this machine cannot hide them.
+    pub(super) fn paths_to_hide(&self) -> Vec<Box<str>> {
+        if HIDING.get() != Some(&Ok(())) {
+            return Vec::new();
+        }
+        let state = self.state_directory().ok().filter(|_| self.sections.is_some() || self.acme.is_enabled());
+        let directories = state.iter().flat_map(|state| ["acme", "apps"].map(|name| state.join(name)));
+        let paths = directories.chain(self.secret_files().into_iter().take(PATHS_MAX).cloned());
+        paths.filter_map(|path| Some(std::path::absolute(path).ok()?.to_str()?.into())).collect()
+    }
+
     /// Returns the files with tokens and private keys, without repetitions.
     fn secret_files(&self) -> Vec<&PathBuf> {
         let all = self.sections.iter().flatten().map(|section| &section.args).chain([self]);

@@ -15,7 +15,8 @@ mod spare_space;
 mod user_sockets;
 
 use super::options::Serve;
-use balancer::{Config, History, Host, Key, LogSink, Output, OutputQuery, Run};
+use super::secrets;
+use balancer::{Config, History, Host, Key, LogSink, Output, OutputQuery, ReplicaConfig, Run};
 use capture::Capture;
 use cli::options;
 use cli::process::logs::{self, Level};
@@ -302,6 +303,10 @@ impl Host for State {
             self.capture_warning.call_once(|| logs::say(Level::Warn, &message));
             None
         })
+    }
+
+    fn hidden_paths(&self, process: &ReplicaConfig) -> Vec<Box<str>> {
+        secrets::hidden_from(process)
     }
 
     fn close_run(&self, id: u32) {

@@ -1,6 +1,6 @@
 //! The [`Host`] trait, through which the balancer stores the versions of applications and the output of their replicas.
 
-use super::History;
+use super::{History, ReplicaConfig};
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::fs::File;
@@ -17,6 +17,11 @@ pub trait Host: Debug + Send + Sync {
     /// Prepares the files of a process. Returns the path of the FIFO to which the process must write its output, or
     /// `None` if the output is not captured.
     fn open_run(&self, run: &Run) -> Option<Box<str>>;
+
+    /// Returns those of the [`hidden_paths`](ReplicaConfig::hidden_paths) that a process with these settings does not need.
+    fn hidden_paths(&self, process: &ReplicaConfig) -> Vec<Box<str>> {
+        process.hidden_paths.clone()
+    }
 
     /// Stores the remaining output of a process that has ended, and removes its files.
     fn close_run(&self, id: u32);

@@ -27,7 +27,7 @@ pub struct ReplicaConfig {
     pub inherited_variables: Vec<(Box<str>, Box<str>)>,
     /// Environment variables for processes and containers. They override the inherited ones.
     pub variables: Vec<(Box<str>, Box<str>)>,
-    /// The absolute paths that processes of the balancer's own user must not see.
+    /// The absolute paths that processes of the balancer's own user must not see, unless they [need them](super::Host::hidden_paths).
     pub hidden_paths: Vec<Box<str>>,
     /// Whether `/bin/bash` exists. Bash is used to start a process that has an environment variable with a name such as
     /// `server.port`, because `/bin/sh` may drop that variable. Server-wide.

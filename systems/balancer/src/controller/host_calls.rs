@@ -17,12 +17,20 @@ const PENDING_MAX: usize = 256;
 /// The result of a host call.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// The files of a process are ready. The path is the FIFO for its output.
-    Prepared(Process, Option<Box<str>>),
+    /// The files of a process are ready.
+    Prepared(Process, Preparation),
     /// A call without a result has ended. It was made for a process in this pool of replicas.
     Done(PoolId),
     Saved(Result<(), String>),
     Response(Requester, u16, String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Preparation {
+    /// The FIFO for the output of the process.
+    pub(super) fifo: Option<Box<str>>,
+    /// The paths that the process must not see.
+    pub(super) hidden: Vec<Box<str>>,
 }
 
 #[derive(Clone, Debug)]
@@ -70,7 +78,7 @@ impl Controller {
         }
         self.host_calls.pending -= 1;
         match result.open().expect("only the controller starts blocking work") {
-            Outcome::Prepared(process, fifo) => self.on_prepared(process, fifo.as_deref(), cx),
+            Outcome::Prepared(process, prepared) => self.on_prepared(process, prepared, cx),
             Outcome::Done(id) => {
                 self.pool_mut(id).expect("a pool stays open during its host calls").host_calls -= 1
             }

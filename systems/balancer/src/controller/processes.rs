@@ -1,6 +1,6 @@
 //! Starts the processes of replicas, and tracks their ports and files.
 
-use super::host_calls::Outcome;
+use super::host_calls::{Outcome, Preparation};
 use super::{Controller, Pool, Process};
 use crate::config::{Driver, Role, Run};
 use crate::message::Context;
@@ -26,13 +26,20 @@ impl Controller {
         cx: &mut impl Context,
     ) {
         let process = self.register(id, pool, replica, port);
-        if process.has_files {
+        if process.has_files || !pool.config.replicas.hidden_paths.is_empty() {
             let name = pool.registry.replica_of_run(replica.id).map_or("", |replica| &replica.name);
             let run = pool.run(replica.id, name);
+            let settings = pool.config.replicas.clone();
             pool.host_calls += 1;
-            self.call_host(move |host| Outcome::Prepared(process, host.open_run(&run)), cx);
+            self.call_host(
+                move |host| {
+                    let fifo = if process.has_files { host.open_run(&run) } else { None };
+                    Outcome::Prepared(process, Preparation { fifo, hidden: host.hidden_paths(&settings) })
+                },
+                cx,
+            );
         } else {
-            self.spawn(pool, process, None, cx);
+            self.spawn(pool, process, Preparation::default(), cx);
         }
     }
 
@@ -70,15 +77,14 @@ impl Controller {
         Process { pool: id, replica, port, has_files }
     }
 
-    /// Spawns a process after `Host::open_run` has prepared its files, such as the FIFO for its output. Spawns nothing if the replica was
-    /// stopped in the meantime.
-    pub(super) fn on_prepared(&mut self, process: Process, fifo: Option<&str>, cx: &mut impl Context) {
+    /// Spawns a process after the host has prepared its files. Spawns nothing if the replica was stopped in the meantime.
+    pub(super) fn on_prepared(&mut self, process: Process, prepared: Preparation, cx: &mut impl Context) {
         let mut pool = self.pools.remove(&process.pool).expect("a pool stays open during its host calls");
         pool.host_calls -= 1;
         let replica = pool.registry.replica_of_run(process.replica.id);
         let is_wanted = replica.is_some_and(|replica| matches!(replica.state, ReplicaState::Starting { .. }));
         // Without its own directory, the socket could be one that another user has created.
-        let lacks_directory = fifo.is_none() && pool.run(0, "").socket_user.is_some();
+        let lacks_directory = prepared.fifo.is_none() && pool.run(0, "").socket_user.is_some();
         if is_wanted && lacks_directory {
             pool.registry.on_unprepared(
                 process.replica,
@@ -88,7 +94,7 @@ impl Controller {
         }
         let is_wanted = is_wanted && !lacks_directory;
         if is_wanted {
-            self.spawn(&mut pool, process, fifo, cx);
+            self.spawn(&mut pool, process, prepared, cx);
         }
         self.pools.insert(process.pool, pool);
         if !is_wanted {
@@ -120,8 +126,8 @@ impl Controller {
         }
     }
 
-    fn spawn(&mut self, pool: &mut Pool, process: Process, fifo: Option<&str>, cx: &mut impl Context) {
-        let child = cx.spawn(self.command(pool, process, fifo));
+    fn spawn(&mut self, pool: &mut Pool, process: Process, prepared: Preparation, cx: &mut impl Context) {
+        let child = cx.spawn(self.command(pool, process, prepared));
         self.children.insert(child, process);
         pool.registry.on_spawned(process.replica, child);
     }
@@ -142,7 +148,8 @@ impl Controller {
         }
     }
 
-    fn command(&self, pool: &Pool, Process { replica, port, .. }: Process, fifo: Option<&str>) -> Command {
+    fn command(&self, pool: &Pool, Process { replica, port, .. }: Process, prepared: Preparation) -> Command {
+        let fifo = prepared.fifo.as_deref();
         let config = &pool.config;
         let Driver::Process { command, .. } = &config.replicas.driver else {
             unreachable!("only the process driver spawns commands")
@@ -185,7 +192,7 @@ impl Controller {
             user: user.map(|name| RunAs { name: name.clone(), output: fifo.map(Into::into) }),
             // Otherwise a stop would silently kill a server as soon as its wrapper has exited.
             stops_group: true,
-            sandbox: Sandbox { hidden: config.replicas.hidden_paths.clone(), ..Sandbox::default() },
+            sandbox: Sandbox { hidden: prepared.hidden, ..Sandbox::default() },
             ..Command::default()
         }
     }
