@@ -1,4 +1,4 @@
-//! Joins the parts of an [export](crate::execution::exports) into one RDB file for a client.
+//! Joins the parts of an export into one RDB file for a client.
 //!
 //! The length of the file is not known in advance, so it has the form of Redis's diskless replication: `$EOF:`, a random mark and CRLF,
 //! then the file, and then the mark again.

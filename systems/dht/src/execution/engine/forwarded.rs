@@ -1,5 +1,5 @@
 //! Requests whose keys another core owns. With many cores, nearly every request takes this path: alone, or in a
-//! [run](crate::execution::run) with the rest of its pipeline.
+//! [run] with the rest of its pipeline.
 
 use super::Engine;
 use crate::execution::outbox::{Shipment, Shipments};
