@@ -1,6 +1,7 @@
 """Without options, dht is one standalone Redis that loses no acknowledged write, and it reports no more than it does."""
 
 import json
+import os
 import subprocess
 
 import pytest
@@ -143,9 +144,12 @@ def test_the_directory_follows_the_port_when_the_address_changes():
         assert Running(*SERVE, *opened, port=server.port, host=namespaces.host(1)).ask("GET", "orders") == b"kept"
 
 
-@pytest.mark.parametrize(("variables", "expected"), [({}, 2), ({"HOME": "file"}, 5)], ids=["no-home", "not-writable"])
-def test_an_unusable_default_directory_is_refused_with_both_remedies(variables, expected, tmp_path):
-    (tmp_path / "file").touch()
+@pytest.mark.parametrize(
+    ("variables", "expected"),
+    [({}, 2), ({"HOME": "."}, 2), ({"XDG_STATE_HOME": ""}, 2), ({"HOME": os.devnull}, 5)],
+    ids=["no-home", "relative", "empty", "not-writable"],
+)
+def test_an_unusable_default_directory_is_refused_with_both_remedies(variables, expected):
     status, log = refusal("--port", claim(), env=variables)
     assert status == expected and all(remedy in log for remedy in REMEDIES)
 

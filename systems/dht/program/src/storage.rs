@@ -141,10 +141,13 @@ fn default_directory(
 ) -> Result<PathBuf, ExitError> {
     // A server with a redis.conf keeps its data where Redis would, so that backup jobs find its dumps.
     let of_redis = settings.get("dir").map(Path::new).or(common.config.as_ref().and(settings.directory()));
-    of_redis
-        .map(Path::to_owned)
-        .or_else(|| Some(options::usual_data("dht")?.join(endpoint.directory_name())))
-        .ok_or_else(|| ExitError::misuse(format!("there is no home directory for the keys: {REMEDIES}")))
+    // With a relative path, a restart from another working directory would not find the keys.
+    let usual = options::usual_data("dht").filter(|path| path.is_absolute());
+    let default = of_redis.map(Path::to_owned).or_else(|| Some(usual?.join(endpoint.directory_name())));
+    default.ok_or_else(|| {
+        let cause = "XDG_STATE_HOME, or HOME if that is unset, names no absolute path for the keys";
+        ExitError::misuse(format!("{cause}: {REMEDIES}"))
+    })
 }
 
 /// Returns `batch` if the settings ask Redis for periodic snapshots, which lose more than that. `appendfsync always` still means `sync`,
