@@ -7,6 +7,7 @@ import signal
 
 import pytest
 import redis
+from support.processes import freeze
 from support.resp import Wire
 from support.waiting import until
 
@@ -77,7 +78,7 @@ def test_the_core_of_the_log_serves_only_its_own_port(monkeypatch, tmp_path):
     monkeypatch.setenv("RINGWISE_TEST_CPUS", "9")
     with Server(*AS_CLUSTER, "--spread", "always", "--data", tmp_path) as server, contextlib.ExitStack() as stack:
         # Core 0 accepts all these connections in one burst.
-        server.process.send_signal(signal.SIGSTOP)
+        freeze(server.process)
         wires = [stack.enter_context(Wire(server.resp)) for _ in range(120)]
         server.process.send_signal(signal.SIGCONT)
         clients = collections.Counter(map(core_of, wires))

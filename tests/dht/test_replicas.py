@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 from support.certificates import Authority
 from support.ports import claim
+from support.processes import freeze
 from support.programs import DHT
 from support.redis_server import Redis
 from support.resp import Closed, Error, Wire, decoded, encoded
@@ -32,7 +33,7 @@ def replica_of(primary: Address, program: str | None = None, **options: object) 
 
 @contextlib.contextmanager
 def frozen(process) -> Iterator[None]:
-    process.send_signal(signal.SIGSTOP)
+    freeze(process)
     try:
         yield
     finally:
