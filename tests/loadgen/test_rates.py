@@ -10,6 +10,7 @@ import re
 import subprocess
 import time
 
+import pytest
 from support.processes import Process
 from support.programs import LOADGEN
 from support.timeouts import WAIT_SECONDS_MAX
@@ -19,6 +20,7 @@ DELAY_SECONDS = 0.1
 TOLERANCE = 0.02
 # The 60 requests that wait for the stall are far fewer than 1 % of all requests.
 STALLED_REQUESTS, STALL_SECONDS = 20_000, 8
+GREETING_BYTES_MAX = 100
 # A closed loop, an open loop that the server sustains, and one that overloads it.
 LOOPS = ["", "--rate 150", "--rate 400"]
 # For each protocol: the method of the mock, the target with its options, and whether only `--full` runs it.
@@ -102,23 +104,44 @@ class Mock:
 
 
 class StallingMock(Mock):
-    """Answers at once, except that it freezes for `STALL_SECONDS` in the middle of `STALLED_REQUESTS` requests."""
+    """Answers at once, except that it freezes once."""
+
+    replies_before, seconds = STALLED_REQUESTS // 2, STALL_SECONDS
 
     def answer(self, writer, reply):
         self.replies.append(reply)
-        if len(self.replies) == STALLED_REQUESTS // 2:
-            time.sleep(STALL_SECONDS)
+        if len(self.replies) == self.replies_before:
+            time.sleep(self.seconds)
         writer.write(reply)
 
 
-async def measure(protocol, options, command="run", kind=Mock):
+class EarlyStallingMock(StallingMock):
+    replies_before, seconds = 100, 3
+
+
+class CountingMock(Mock):
+    """Counts the bytes that it receives."""
+
+    received = 0
+
+    async def serve(self, reader, writer):
+        counted = asyncio.StreamReader()
+        serving = asyncio.create_task(super().serve(counted, writer))
+        with contextlib.suppress(OSError, asyncio.CancelledError):
+            while data := await reader.read(65536):
+                self.received += len(data)
+                counted.feed_data(data)
+        serving.cancel()
+
+
+async def measure(protocol, options, command="run", kind=Mock, status=0):
     method, target, _ = PROTOCOLS[protocol]
     mock = kind(method)
     async with await asyncio.start_server(mock.serve, "127.0.0.1", 0) as server:
         target = target.format("{}:{}".format(*server.sockets[0].getsockname()))
         words = [LOADGEN, command, *f"{target} -c 60 --spin 0us --timeout 60s --json {options}".split()]
         done = await asyncio.to_thread(subprocess.run, words, capture_output=True, timeout=WAIT_SECONDS_MAX)
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == status, done.stderr
     return mock, done.stdout
 
 
@@ -156,10 +179,39 @@ def test_a_number_of_requests_is_not_answered_faster_than_it_was_offered():
     assert asyncio.run(together(runs))[0]["rate"] <= 5
 
 
-def test_a_closed_loop_names_a_stall_that_its_p99_hides():
-    _, output = asyncio.run(measure("resp", f"-n {STALLED_REQUESTS} --warm-up 0s", kind=StallingMock))
-    [warning] = json.loads(output)["warnings"]
-    assert warning.startswith("the server seems to have stalled: ") and "--rate" in warning
+def test_a_closed_loop_fails_its_gate_for_a_stall_that_its_p99_hides():
+    options = f"-n {STALLED_REQUESTS} --warm-up 0s --fail-if p99>5s"
+    _, output = asyncio.run(measure("resp", options, kind=StallingMock, status=11))
+    report = json.loads(output)
+    [failure] = report["failures"]
+    assert report["verdict"] == "INVALID" and "server stalled: " in failure and "--rate" in failure
+
+
+def test_wrk_reports_such_a_stall_in_its_p99():
+    async def run_wrk():
+        mock = EarlyStallingMock("http")
+        async with await asyncio.start_server(mock.serve, "127.0.0.1", 0) as server:
+            url = "http://{}:{}/".format(*server.sockets[0].getsockname())
+            words = ["wrk", "--latency", "--threads=1", "--connections=2", "--duration=6s", "--timeout=60s", url]
+            return await asyncio.to_thread(subprocess.check_output, words, text=True, timeout=WAIT_SECONDS_MAX)
+
+    assert re.search(r"99%\s+[\d.]+s\b", asyncio.run(run_wrk()))
+
+
+@pytest.mark.parametrize("condition", ["p99>60s", "requests>1M", "rate>1M"])
+def test_a_run_with_only_errors_fails_its_gate(condition):
+    options = f"-n 20 --warm-up 0s --expect-status 204 --fail-if {condition}"
+    _, output = asyncio.run(measure("http", options, status=11))
+    assert json.loads(output)["failures"] == ["the run is INVALID: nothing was measured: no request succeeded"]
+
+
+@pytest.mark.parametrize("name", ["resp", "command", "frame", "http", "http2"])
+def test_the_bytes_sent_agree_with_those_that_the_server_received(name):
+    mock, output = asyncio.run(measure(name, "-n 100 --warm-up 0s --connections 20", kind=CountingMock))
+    report = json.loads(output)
+    sent = round(report["sent_bytes_per_second"] * report["seconds"])
+    # The server also receives the greeting of each connection, which precedes the measurement.
+    assert 0 < sent <= mock.received <= sent + 20 * GREETING_BYTES_MAX
 
 
 def test_a_sweep_reports_the_rate_of_each_run(tmp_path):

@@ -181,16 +181,20 @@ impl Session {
         });
     }
 
-    /// Passes the pending frames to `write`.
-    pub(super) fn flush(&mut self, mut write: impl FnMut(&[u8])) {
+    /// Passes the pending frames to `write`, and returns their size in bytes.
+    pub(super) fn flush(&mut self, mut write: impl FnMut(&[u8])) -> usize {
         self.poll_connection();
+        let mut count = 0;
         let mut chunk = [MaybeUninit::uninit(); OUTPUT_CHUNK_BYTES];
         loop {
             let mut output = ReadBuf::uninit(&mut chunk);
             let _ = Pin::new(&mut self.pipe).poll_read(&mut task(), &mut output);
             match output.filled() {
-                [] => return,
-                bytes => write(bytes),
+                [] => return count,
+                bytes => {
+                    count += bytes.len();
+                    write(bytes);
+                }
             }
         }
     }

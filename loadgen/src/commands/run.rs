@@ -16,7 +16,7 @@ use std::path::Path;
 
 /// Exit status for an invalid result under `--strict`.
 const STATUS_INVALID: u8 = 6;
-/// Exit status when a `--fail-if` condition is true.
+/// Exit status when a run with `--fail-if` is invalid, or one of its conditions is true.
 const STATUS_FAILED: u8 = 11;
 
 pub(super) fn run(plan: RunPlan) -> Result<u8, ExitError> {
@@ -29,8 +29,8 @@ pub(super) fn run(plan: RunPlan) -> Result<u8, ExitError> {
     Ok(status(&report))
 }
 
-/// Returns the exit status according to `--strict` and `--fail-if`. Each `--fail-if` condition that is true is printed to standard error,
-/// even if the run is invalid and `--strict` determines the status.
+/// Returns the exit status according to `--strict` and `--fail-if`. The reasons for a failure are printed to standard error, even if
+/// `--strict` determines the status.
 pub(super) fn status(report: &Report) -> u8 {
     let failures = report.failures();
     failures.iter().for_each(|failure| eprintln!("FAILED: {failure}"));

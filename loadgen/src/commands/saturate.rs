@@ -221,7 +221,7 @@ mod tests {
         ] {
             let plan = RunPlan::from_command_line(&format!("http://127.0.0.1:1/ -r 1k -d 10s -w {warm_up}s"))
                 .unwrap();
-            let arrived = Arrivals { replies, bytes: 0 };
+            let arrived = Arrivals { replies, ..Arrivals::default() };
             let mut statistics =
                 Statistics { arrived, measured: plan.load.duration, ..Statistics::default() };
             let times = RequestTimes {

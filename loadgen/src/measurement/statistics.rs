@@ -20,11 +20,19 @@ const UNSENT_STEPS: u64 = 10_000;
 
 /// The input that arrived during the measurement, from which all rates are computed. Latencies belong to the requests that were *due*
 /// during the measurement, but many of those may be answered after its end, so their number would overstate the rate of a slow server.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Arrivals {
     /// Successful replies, including those to requests of the warm-up.
     pub(crate) replies: u64,
     pub(crate) bytes: u64,
+    /// The bytes that were sent during the same time, or `None` if an agent of the previous release has not counted them.
+    pub(crate) sent_bytes: Option<u64>,
+}
+
+impl Default for Arrivals {
+    fn default() -> Self {
+        Self { replies: 0, bytes: 0, sent_bytes: Some(0) }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -136,6 +144,8 @@ impl Statistics {
     pub(crate) fn merge(&mut self, other: Self) {
         self.arrived.replies += other.arrived.replies;
         self.arrived.bytes += other.arrived.bytes;
+        self.arrived.sent_bytes =
+            self.arrived.sent_bytes.zip(other.arrived.sent_bytes).map(|(own, other)| own + other);
         self.latencies.merge(&other.latencies);
         self.written += other.written;
         self.received += other.received;
@@ -215,11 +225,14 @@ mod tests {
 
     #[test]
     fn arrivals_are_summed() {
-        let core =
-            |replies, bytes| Statistics { arrived: Arrivals { replies, bytes }, ..Statistics::default() };
+        let core = |replies, bytes| Statistics {
+            arrived: Arrivals { replies, bytes, sent_bytes: Some(2 * bytes) },
+            ..Statistics::default()
+        };
         let mut sum = core(5, 50);
         sum.merge(core(3, 30));
         assert_eq!((sum.arrived.replies, sum.arrived.bytes), (8, 80));
+        assert_eq!(sum.arrived.sent_bytes, Some(160));
     }
 
     #[test]

@@ -24,7 +24,7 @@ type List<T> = Vec<T>;
 /// Exit status: 0 success, 1 the target cannot be reached, 2 usage error, 3 this machine cannot generate the load, 4 the
 /// agent's port is in use, 6 the result is invalid and --strict was given, 7 a scenario did not end as expected, 8 the
 /// second result is slower, 9 saturate did not find the server's limit, 10 a history has an anomaly, 11 a --fail-if
-/// condition is true, 101 a bug.
+/// condition is true or its run is invalid, 101 a bug.
 #[derive(Parser, Debug)]
 #[command(name = "loadgen", version = env!("RINGWISE_VERSION"), max_term_width = 100)]
 pub(crate) struct Cli {
@@ -230,7 +230,7 @@ pub(crate) struct RunArgs {
     pub(crate) strict: bool,
 
     /// Exit with status 11 if this condition is true: 'p99>20ms', 'mean>5ms', 'max>1s', 'errors>0.1%', 'errors>10',
-    /// 'rate<1000', 'requests<100'. Times are response times. Can be given several times.
+    /// 'rate<1000', 'requests<100'. Times are response times. An invalid run always fails. Can be given several times.
     #[arg(long, value_parser = fail_if::parse)]
     pub(crate) fail_if: Vec<FailIf>,
 

@@ -40,7 +40,8 @@ struct RunJson<'a> {
     replies: u64,
     rate: f64,
     bytes_per_second: Option<f64>,
-    /// A message for each `--fail-if` condition that is true.
+    sent_bytes_per_second: Option<f64>,
+    /// The reasons why the run fails its `--fail-if` conditions.
     failures: Vec<String>,
     latency_us: BTreeMap<&'a str, Percentiles>,
     /// The results of each kind of request, with `--command` or `--replay`.
@@ -85,6 +86,7 @@ pub(crate) fn run_json(report: &Report) -> String {
         replies: statistics.arrived.replies,
         rate: report.rate(),
         bytes_per_second: report.bytes_per_second(),
+        sent_bytes_per_second: report.sent_bytes_per_second(),
         failures: report.failures(),
         latency_us: latencies.chain([("own_delay", report.own_delay())]).collect(),
         commands: command_rows(report),

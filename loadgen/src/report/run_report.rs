@@ -1,6 +1,5 @@
 //! The merged results of all cores.
 
-use super::server_stall::hidden_stall;
 use super::verdict::Verdict;
 use crate::measurement::{
     CounterComparison, Environment, Event, History, HistoryEntry, Percentiles, Statistics, WriteCounts,
@@ -56,15 +55,8 @@ impl Report {
         }
     }
 
-    /// Returns what a reader of the figures must know, even if the run is valid.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.replay_warnings();
-        warnings.extend(hidden_stall(&self.plan.load, &self.statistics));
-        warnings
-    }
-
     /// Returns the reasons why a replay may have left other data than the captured traffic.
-    fn replay_warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let Some(capture) = self.plan.load.capture() else { return Vec::new() };
         let mut reasons = capture.divergences.describe(capture.speed);
         let (answered, requests) = (self.statistics.answered, capture.requests.len() as u64);
@@ -107,7 +99,14 @@ impl Report {
         (seconds > 0.0).then(|| self.statistics.arrived.bytes as f64 / seconds)
     }
 
-    /// Returns a message for each --fail-if condition that is true.
+    /// Returns the bytes sent per second, or `None` if they were not measured.
+    pub(super) fn sent_bytes_per_second(&self) -> Option<f64> {
+        let seconds = self.seconds();
+        self.statistics.arrived.sent_bytes.filter(|_| seconds > 0.0).map(|bytes| bytes as f64 / seconds)
+    }
+
+    /// Returns the reasons why the run fails its --fail-if conditions. The figures of an invalid run cannot show that a condition is
+    /// false, so such a run always fails them.
     pub(crate) fn failures(&self) -> Vec<String> {
         let response = &self.statistics.latencies.response;
         let time = |micros: f64| (!response.is_empty()).then_some(micros);
@@ -123,7 +122,10 @@ impl Report {
                 Figure::Requests => Some(answered),
             })
         };
-        self.plan.args.fail_if.iter().filter_map(failure).collect()
+        let conditions = &self.plan.args.fail_if;
+        let is_unproven = !conditions.is_empty() && !self.verdict.is_valid();
+        let invalid = is_unproven.then(|| format!("the run is {}", self.verdict));
+        conditions.iter().filter_map(failure).chain(invalid).collect()
     }
 
     /// Returns the end of the measurement, in whole seconds since the start of the run.

@@ -15,7 +15,7 @@ pub(super) fn sample_report() -> Report {
     let plan = sample_plan();
     let mut statistics = Statistics {
         preloaded: plan.load.keys,
-        arrived: Arrivals { replies: 6, bytes: 0 },
+        arrived: Arrivals { replies: 6, ..Arrivals::default() },
         connections: 50,
         connected: 50,
         measured: Some(Duration::from_secs(2)),

@@ -9,21 +9,24 @@ use crate::options::{format_count, format_micros};
 use crate::plan::Load;
 use hdrhistogram::Histogram;
 
-/// A request has waited for a stall if it took more than this many times the p99, and more than `STALL_MIN_US`.
-const P99_FACTOR: u64 = 5;
+/// A request has waited for a stall if it took more than this many times the usual time, and more than `STALL_MIN_US`.
+const USUAL_FACTOR: u64 = 5;
 /// Any busy machine can delay a process for this long.
 const STALL_MIN_US: u64 = 50_000;
-/// Stalls are reported if they fill more than this fraction of the run. At a fixed rate, they would then have raised the p95.
-const SHARE_MAX: f64 = 0.05;
+/// Stalls make a run invalid if they fill more than this fraction of it. At a fixed rate, they would then have raised the p99.
+const SHARE_MAX: f64 = 0.01;
 
-/// Returns a warning if the percentiles of this run hide stalls of the server.
+/// Returns the reason why the run is invalid, if its percentiles hide stalls of the server.
 pub(super) fn hidden_stall(load: &Load, stats: &Statistics) -> Option<String> {
     // A run with a schedule counts every request that became due during a stall.
     if load.rate.is_some() || stats.offered.is_some() {
         return None;
     }
     let times = &stats.latencies.undelayed;
-    let normal_max_us = STALL_MIN_US.max(P99_FACTOR * times.value_at_quantile(0.99));
+    // Some pages of a site may always be slow, so the usual time is the p99. If all replies have paused, however, the p99 of a slow
+    // server may itself be the stall, which the lower percentiles still hide.
+    let usual_us = times.value_at_quantile(if has_silent_second(load, stats) { 0.5 } else { 0.99 });
+    let normal_max_us = STALL_MIN_US.max(USUAL_FACTOR * usual_us);
     let (requests, waited) = longer_than(normal_max_us, times);
     // A long stall of loadgen itself means that the whole machine was frozen, which the verdict reports.
     let (_, frozen) = longer_than(normal_max_us, &stats.latencies.hiccup);
@@ -32,14 +35,22 @@ pub(super) fn hidden_stall(load: &Load, stats: &Statistics) -> Option<String> {
         (waited / in_flight - frozen.min(stats.stalled.as_secs_f64())) / stats.measured?.as_secs_f64();
     (share > SHARE_MAX).then(|| {
         format!(
-            "the server seems to have stalled: {} of {} requests took up to {}, and filled about {:.0} % of the run. A closed loop \
-             sends nothing while it waits, so the p99 hides this. Use --rate to measure the latency that users would see",
+            "server stalled: {} of {} requests took up to {}, and filled about {:.0} % of the run. A closed loop \
+             sends nothing while it waits, so its percentiles hide this. Use --rate to measure the latency that users would see",
             format_count(requests),
             format_count(times.len()),
             format_micros(times.max()),
             share.min(1.0) * 100.0,
         )
     })
+}
+
+/// Returns whether a whole second of the measurement passed without a successful reply.
+fn has_silent_second(load: &Load, stats: &Statistics) -> bool {
+    let end = load.warm_up + stats.measured.unwrap_or_default();
+    let seconds = load.warm_up.as_secs_f64().ceil() as u64..end.as_secs();
+    let rows = stats.timeline.rows();
+    rows.iter().filter(|row| seconds.contains(&row.second) && row.answered() > 0).count() < seconds.count()
 }
 
 /// Returns how many of the times exceed `limit_us`, and their sum in seconds.
@@ -56,40 +67,60 @@ fn longer_than(limit_us: u64, times: &Histogram<u64>) -> (u64, f64) {
 mod tests {
     use super::*;
     use crate::plan::RunPlan;
+    use std::ops::Range;
     use std::time::Duration;
 
     /// Checks a run of ten seconds on 50 connections. `times` has pairs of a time in ms and a number of requests.
     #[track_caller]
     fn check(options: &str, times: &[(u64, u64)], own_stall_seconds: u64, expected: Option<&str>) {
-        let plan = RunPlan::from_command_line(&format!("resp://127.0.0.1:6379 {options}")).unwrap();
+        check_with_replies_in(0..10, options, times, own_stall_seconds, expected);
+    }
+
+    #[track_caller]
+    fn check_with_replies_in(
+        seconds: Range<u64>,
+        options: &str,
+        times: &[(u64, u64)],
+        own_stall_seconds: u64,
+        expected: Option<&str>,
+    ) {
+        let plan =
+            RunPlan::from_command_line(&format!("resp://127.0.0.1:6379 --warm-up 0s {options}")).unwrap();
         let mut stats = Statistics {
             connections: 50,
             measured: Some(Duration::from_secs(10)),
             stalled: Duration::from_secs(own_stall_seconds),
             ..Statistics::default()
         };
+        for second in seconds {
+            stats.timeline.advance_to(second);
+            stats.timeline.record(1_000);
+        }
+        stats.timeline.finish();
         for (ms, requests) in times {
             stats.latencies.undelayed.saturating_record_n(ms * 1000, *requests);
         }
         stats.latencies.hiccup.saturating_record(own_stall_seconds * 1_000_000);
-        let warning = hidden_stall(&plan.load, &stats);
+        let reason = hidden_stall(&plan.load, &stats);
         let share =
-            warning.as_ref().map(|text| text.split_once("about ").unwrap().1.split_once(" of").unwrap().0);
-        assert_eq!(share, expected, "{warning:?}");
+            reason.as_ref().map(|text| text.split_once("about ").unwrap().1.split_once(" of").unwrap().0);
+        assert_eq!(share, expected, "{reason:?}");
     }
 
     #[test]
     fn stalls_that_the_p99_hides_are_reported_with_their_share_of_the_run() {
         check("", &[(1, 250_000), (5000, 50)], 0, Some("50 %"));
         check("", &[(1, 400_000), (200, 500)], 0, Some("20 %"));
+        check("", &[(1, 490_000), (200, 50)], 0, Some("2 %"));
+        check_with_replies_in(0..5, "", &[(100, 2500), (5000, 50)], 0, Some("50 %"));
         check("--pipeline 4", &[(4, 250_000), (5000, 200)], 0, Some("50 %"));
     }
 
     #[test]
     fn other_delays_are_not_reported() {
-        // The stall is short, it holds up one connection, or the p99 shows it.
-        check("", &[(1, 490_000), (200, 50)], 0, None);
-        check("", &[(1, 490_000), (5000, 1)], 0, None);
+        // The stall is short, it holds up one connection, or other replies arrive beside the slow ones.
+        check("", &[(1, 490_000), (90, 50)], 0, None);
+        check("", &[(1, 490_000), (4000, 1)], 0, None);
         check("", &[(100, 2500), (5000, 50)], 0, None);
         // The run has a schedule, or loadgen was frozen as well.
         check("--rate 25000", &[(1, 250_000), (5000, 50)], 0, None);

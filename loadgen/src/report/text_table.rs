@@ -31,6 +31,9 @@ pub(crate) fn text_table(report: &Report) -> String {
     if statistics.misses > 0 {
         line("misses", format_count(statistics.misses));
     }
+    if let Some(bytes) = report.sent_bytes_per_second() {
+        line("sent", format!("{}/s", HumanBytes(bytes as u64)));
+    }
     if let Some(bytes) = report.bytes_per_second() {
         line("received", format!("{}/s", HumanBytes(bytes as u64)));
     }

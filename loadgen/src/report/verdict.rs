@@ -5,6 +5,7 @@
 //! reported figure, such as the p99, would have been without these delays. The delays invalidate a run only if they
 //! changed a figure. The verdict then shows that figure with and without the delays.
 
+use super::server_stall::hidden_stall;
 use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
 use crate::plan::Load;
@@ -51,6 +52,8 @@ pub(crate) enum InvalidReason {
     Incomplete,
     /// The warm-up and the measurement were too short for the server's response time, so the rate is too low.
     Short,
+    /// The percentiles of a closed loop omit a stall of the server.
+    HiddenStall,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,6 +142,7 @@ impl Verdict {
             );
             reasons.push((InvalidReason::Unanswered, why));
         }
+        reasons.extend(hidden_stall(load, stats).map(|why| (InvalidReason::HiddenStall, why)));
         reasons.extend(
             missing(load, stats).map(|why| (InvalidReason::Incomplete, format!("incomplete: {why}"))),
         );
@@ -241,7 +245,7 @@ mod tests {
             stats: Statistics {
                 offered: Some(10_000),
                 answered: 10_000,
-                arrived: Arrivals { replies: 10_000, bytes: 0 },
+                arrived: Arrivals { replies: 10_000, ..Arrivals::default() },
                 connections: 50,
                 connected: 50,
                 preloaded: 100,
@@ -370,7 +374,7 @@ mod tests {
         check(|run| (run.stats.answered, run.stats.arrived.replies) = (0, 0), "nothing was measured");
         let backlog = |run: &mut Run| {
             run.stats.answered = 0;
-            run.stats.arrived = Arrivals { replies: 100, bytes: 500 };
+            run.stats.arrived = Arrivals { replies: 100, ..Arrivals::default() };
         };
         check(backlog, "no latency was measured");
     }

@@ -82,7 +82,8 @@ impl Client {
             Some(conn) if !needs_queue => {
                 // The think time begins after the final response.
                 self.connections.cancel_thinking(index);
-                self.sessions.write(index, conn, number, &bytes, cx);
+                let sent = self.sessions.write(index, conn, number, &bytes, cx);
+                self.count_sent(sent, cx.now());
                 self.result.written += 1;
                 self.connections.on_sent_before(index, request);
             }
@@ -142,7 +143,8 @@ impl Client {
             match self.redirected.get(&request.operation.version) {
                 None => self.send_on(free, request, false, cx),
                 Some(bytes) => {
-                    self.sessions.write(index, conn, request.operation.version, bytes, cx);
+                    let sent = self.sessions.write(index, conn, request.operation.version, bytes, cx);
+                    self.count_sent(sent, cx.now());
                     self.result.written += 1;
                     self.connections.on_sent(index, request);
                 }

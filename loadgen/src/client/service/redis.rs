@@ -105,6 +105,7 @@ impl Client {
         self.message.clear();
         let shape = redis.write(index, &request.operation, asking, &mut self.message);
         cx.write(conn, &self.message);
+        self.count_sent(self.message.len(), request.sent);
         self.result.written += u64::from(shape.commands);
         self.result.commands.script_calls += u64::from(shape.script_calls);
         Request { earlier_replies: shape.commands - 1, ..request }

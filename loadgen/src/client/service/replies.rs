@@ -65,6 +65,13 @@ impl Client {
         }
     }
 
+    #[inline]
+    pub(super) fn count_sent(&mut self, count: usize, now: Instant) {
+        if let Some(Arrivals { sent_bytes: Some(sent), .. }) = self.arrivals_at(now) {
+            *sent += count as u64;
+        }
+    }
+
     /// Returns the counters for rates if `received` lies within the measurement. With `--requests`, it lasts until the last reply.
     #[inline]
     fn arrivals_at(&mut self, received: Instant) -> Option<&mut Arrivals> {

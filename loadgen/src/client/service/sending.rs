@@ -205,7 +205,8 @@ impl Client {
             &self.key,
             &self.value,
         );
-        self.sessions.write(index, conn, version, &self.message, cx);
+        let sent = self.sessions.write(index, conn, version, &self.message, cx);
+        self.count_sent(sent, request.sent);
         self.result.written += 1;
         self.connections.on_sent(index, Request { ready: request.ready.max(free_since), ..request });
     }

@@ -48,7 +48,7 @@ impl Sessions {
         self.all[index].insert(Session::new(request.clone())).flush(|bytes| cx.write(conn, bytes));
     }
 
-    /// Sends the request of the operation with this `number`.
+    /// Sends the request of the operation with this `number`. Returns the number of bytes written.
     #[inline]
     pub(super) fn write(
         &mut self,
@@ -57,13 +57,16 @@ impl Sessions {
         number: u64,
         bytes: &[u8],
         cx: &mut impl Context,
-    ) {
+    ) -> usize {
         match self.all.get_mut(index as usize) {
             Some(Some(session)) => {
                 session.send(number, bytes);
-                session.flush(|frames| cx.write(conn, frames));
+                session.flush(|frames| cx.write(conn, frames))
             }
-            _ => cx.write(conn, bytes),
+            _ => {
+                cx.write(conn, bytes);
+                bytes.len()
+            }
         }
     }
 }
@@ -80,9 +83,10 @@ impl Client {
         let mut finished = std::mem::take(&mut self.sessions.finished);
         let count = input.bytes().len();
         session.receive(input.bytes(), &mut finished);
-        session.flush(|frames| cx.write(conn, frames));
+        let sent = session.flush(|frames| cx.write(conn, frames));
         let (ending, is_closing) = (session.ending(), session.is_closing());
         let unprocessed = session.take_unprocessed();
+        self.count_sent(sent, cx.now());
         input.consume(count);
         self.count_bytes(count, input.received_at);
         let reconnects = self.load.reconnect && self.stage == Stage::Running && !finished.is_empty();
