@@ -76,7 +76,11 @@ def run_echo(browser, net):
     open_page(browser, net)
     browser.until("document.querySelector('[data-kit=state]').textContent === 'live'", "the page is live")
     click(browser, "echo")
-    browser.until("document.getElementById('which').value !== ''", "the echo can be stepped through")
+    browser.until("document.getElementById('when').textContent.startsWith('step 0 ')", "the echo is at its start")
+
+
+def go_to_the_end(browser):
+    browser.value("{const s = document.getElementById('scrub'); s.value = s.max; s.dispatchEvent(new Event('input'))}")
 
 
 def eight():
@@ -115,7 +119,8 @@ def test_an_echo_can_be_stepped_through(net, browser):
     assert int(browser.value("document.getElementById('scrub').max")) == MESSAGES
     narration, trees = [], []
     for step in range(MESSAGES + 1):
-        click(browser, "next") if step % 2 else press(browser, "ArrowRight")
+        if step > 0:
+            click(browser, "next") if step % 2 else press(browser, "ArrowRight")
         assert text(browser, "when") == f"step {step} of {MESSAGES}", text(browser, "when")
         narration.append(text(browser, "now"))
         trees.append(browser.value("document.querySelectorAll('.link.tree').length"))
@@ -127,7 +132,7 @@ def test_an_echo_can_be_stepped_through(net, browser):
         assert (text(browser, "when"), text(browser, "now")) == (f"step {step} of {MESSAGES}", narration[step])
     browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
     assert "has not heard" in text(browser, "unit-knows"), text(browser, "unit-knows")
-    browser.value("{const s = document.getElementById('scrub'); s.value = s.max; s.dispatchEvent(new Event('input'))}")
+    go_to_the_end(browser)
     assert "has answered" in text(browser, "unit-knows"), text(browser, "unit-knows")
     browser.value("{const s = document.getElementById('speed'); s.value = s.max; s.dispatchEvent(new Event('input'))}")
     browser.key("s")
@@ -156,11 +161,14 @@ def test_an_echo_can_be_stepped_through(net, browser):
 def test_finn_shows_both_sets(net, browser):
     screen(browser, 1280)
     open_page(browser, net)
+    browser.until("document.querySelector('[data-kit=state]').textContent === 'live'", "the page is live")
     click(browser, "finn")
     browser.until("document.getElementById('which').value !== ''", "the wave can be stepped through")
-    press(browser, "ArrowLeft")
+    go_to_the_end(browser)
+    assert text(browser, "now").endswith(f"The wave is over: {UNITS} of {UNITS} units have decided.")
+    assert text(browser, "messages-name") == "Messages in Finn no. 1"
     knows = browser.value("[...document.querySelectorAll('#unit-knows dd')].map(each => each.textContent)")
-    assert knows[2] == knows[3] and len(knows[2].split(", ")) == UNITS, knows
+    assert knows[3] == knows[4] and len(knows[3].split(", ")) == UNITS, knows
     assert browser.wrong == [], browser.wrong
 
 
@@ -168,7 +176,7 @@ def test_a_url_restores_the_step_and_a_saved_file_plays_offline(browser, tmp_pat
     screen(browser, 1280)
     with eight() as net:
         run_echo(browser, net)
-        for _ in range(6):
+        for _ in range(5):
             click(browser, "next")
         narration = text(browser, "now")
         browser.until("location.search.includes('at=5')", "the URL contains the step")
@@ -194,7 +202,7 @@ def test_a_url_restores_the_step_and_a_saved_file_plays_offline(browser, tmp_pat
 
 def test_a_recorded_wave_shows_its_original_network_after_the_network_changes(net, browser):
     run_echo(browser, net)
-    click(browser, "back")
+    go_to_the_end(browser)
     narration = text(browser, "now")
     browser.until(f"location.search.includes('at={MESSAGES}')", "the URL contains the step")
     address = browser.value("location.href")
@@ -225,7 +233,6 @@ def test_dropping_a_file_on_the_page_loads_it_as_the_network(net, browser):
     browser.value(drop % list(tree.encode("utf-16")))
     browser.until("document.querySelectorAll('#net circle.unit').length === 2", "the network has two units")
     run_echo(browser, net)
-    click(browser, "next")
     assert text(browser, "now").startswith(f"{name} starts the echo and asks <b>below"), text(browser, "now")
     assert browser.value(FAULTS) == [], browser.value(FAULTS)
 
@@ -269,8 +276,8 @@ def test_nothing_overlaps_or_is_cut_off(net, browser):
         for light in ["light", "dark"]:
             screen(browser, width, light)
             run_echo(browser, net)
-            for moment, times in [("live", 0), ("step", 6)]:
-                for _ in range(times):
-                    click(browser, "next")
+            for moment, buttons in [("step", ["next"] * 5), ("live", ["live"])]:
+                for button in buttons:
+                    click(browser, button)
                 browser.picture(f"{moment}-{width}-{light}.png")
                 assert browser.value(FAULTS) == [], (width, light, moment, browser.value(FAULTS))

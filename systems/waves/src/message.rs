@@ -67,7 +67,7 @@ pub enum Message {
     /// Reports to the first core whether any of the sender's units has tasks. Periodic rebalancing runs only while there are tasks.
     HasTasks(bool),
     /// Reports the end of a wave that was started on the sending core. The blob holds the wave's report.
-    WaveReport { is_violated: bool },
+    WaveReport { is_violated: bool, is_periodic: bool },
     /// Follows the `ApplyChange` of the request `reply_to`. Messages from one core arrive in order, so the receiver has applied that change.
     ConfirmChange(ReplyTo),
     /// The answer to `ConfirmChange`.

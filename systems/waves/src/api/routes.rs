@@ -49,6 +49,7 @@ const ASSETS: &[Asset] = &[
     Asset::js("/waves.js", include_str!("../page/waves.js")),
     Asset::js("/layout.js", include_str!("../page/layout.js")),
     Asset::js("/replay.js", include_str!("../page/replay.js")),
+    Asset::js("/address.js", include_str!("../page/address.js")),
     Asset::js("/words.js", include_str!("../page/words.js")),
     Asset::js("/timeline.js", include_str!("../page/timeline.js")),
     Asset::js("/picture.js", include_str!("../page/picture.js")),

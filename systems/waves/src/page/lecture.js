@@ -8,7 +8,7 @@
  */
 const lecture = (page) => {
   /** The most messages that a unit's panel lists: the last ones. */
-  const LISTED_MAX = 8;
+  const LISTED_MAX = 3;
   const HISTORY_MS = 100;
   const { element, say } = kit;
   const $ = (id) => document.getElementById(id);
@@ -29,7 +29,6 @@ const lecture = (page) => {
   function go(to) {
     const before = at;
     at = to === null ? null : Math.max(first(), Math.min(to, end()));
-    if (wave && at !== null && !wave.is_ordered) Object.assign(wave, { got: replay.ordered(wave), is_ordered: true });
     state = wave && at !== null ? replay.at(wave, at) : null;
     const view = at === null ? page.live() : wave ? timeline.begin(wave.net) : page.history().at(at);
     page.show(view, state);
@@ -54,7 +53,7 @@ const lecture = (page) => {
     say("when", when());
     $("live").setAttribute("aria-pressed", String(at === null));
     $("save").disabled = !wave;
-    say("now", (state ? words.now(state, page.name) : invitation()).join(" "));
+    say("now", (state ? [...words.now(state, page.name), ...(at === end() ? words.end(state) : [])] : invitation()).join(" "));
     tell_unit();
   }
 
@@ -62,10 +61,10 @@ const lecture = (page) => {
   function invitation() {
     const how = "message by message with Next and Back, or with the arrow keys.";
     const then = "Select a unit to see what it knows at each step.";
-    if (wave) return [`Step through ${wave.algorithm} ${wave.wave} ${how}`, then];
+    if (wave) return [`Step through ${words.title(wave, page.name)} ${how}`, then];
     const report = page.too_long();
     if (!report) return [`Start a wave, and step through it ${how}`, then];
-    return [`${report.algorithm} ${report.wave} has ${kit.whole(report.messages)} messages, too many to step through.`, "Try a smaller network."];
+    return [`${words.title(report, page.name)} has ${kit.whole(report.messages)} messages, too many to step through.`, "Try a smaller network."];
   }
 
   function when() {
@@ -93,12 +92,12 @@ const lecture = (page) => {
     const all = (units) => [...units].sort((a, b) => a - b).map(page.name).join(", ") || "none";
     const is_echo = wave.algorithm === "Echo";
     const rows = !unit ? [["State", "has not heard of the wave"]] : [
+      ["State", unit.is_done ? (is_echo && unit.parent !== null ? "has answered" : "has decided") : "active"],
       [is_echo ? "Parent" : "First heard from", unit.parent === null ? "none: it started the wave" : page.name(unit.parent)],
       ["Waits for", all(unit.waits)],
       ...(is_echo ? [] : [["Inc", all(unit.inc)], ["NInc", all(unit.ninc)]]),
       ["Received", messages(unit.received, "from")],
       ["Sent", messages(unit.sent, "to")],
-      ["State", unit.is_done ? (is_echo && unit.parent !== null ? "has answered" : "has decided") : "active"],
     ];
     $("unit-knows").replaceChildren(...rows.flatMap(([name, text]) => [element("dt", {}, name), element("dd", {}, text)]));
   }

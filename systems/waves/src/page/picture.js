@@ -15,7 +15,7 @@ const picture = (box, choose) => {
   const [MARGIN, SIDE] = [26, 44];
   /** Messages wait at this part of their link, so that those of both directions are seen. */
   const WAITING_AT = 0.32;
-  const KINDS = { out: "--one", back: "--two", sets: "--four", late: "--bad" };
+  const KINDS = { out: "--six", back: "--two", sets: "--four", late: "--bad" };
   const { element, say } = kit;
 
   const drawing = element("svg:svg", { role: "img", "aria-labelledby": "net-title" });
@@ -27,7 +27,7 @@ const picture = (box, choose) => {
 
   const link_name = (a, b) => `${Math.min(a, b)} ${Math.max(a, b)}`;
 
-  /** The colour of a load: pale without tasks, amber with one for each processor, red with two. */
+  /** The colour of a load: pale at 0, green at 1, red at 2. */
   function colour(height, alive) {
     if (!alive) return null;
     const part = Math.min(1, height / 2);
@@ -114,15 +114,23 @@ const picture = (box, choose) => {
     const taken = drawn.at.map(([x, y]) => [x - gap, y - gap, x + gap, y + gap]);
     const is_free = (one) => one[0] >= 2 && one[1] >= 2 && one[2] <= width - 2 && one[3] <= height - 2
       && taken.every((other) => one[2] <= other[0] || one[0] >= other[2] || one[3] <= other[1] || one[1] >= other[3]);
+    const is_crossed = ([left, top, right, bottom]) => [...drawn.links.values()].some((line) => {
+      const [[x1, y1], [x2, y2]] = [drawn.at[line.a], drawn.at[line.b]];
+      if (Math.max(x1, x2) < left || Math.min(x1, x2) > right || Math.max(y1, y2) < top || Math.min(y1, y2) > bottom) return false;
+      const sides = [left, right].flatMap((x) => [top, bottom].map((y) => (x2 - x1) * (y - y1) > (y2 - y1) * (x - x1)));
+      return sides.includes(true) && sides.includes(false);
+    });
     pen.font = getComputedStyle(drawn.names[0] || box).font;
     drawn.names.forEach((name, cluster) => {
       const [x, y] = drawn.at[cluster];
       const spots = (name.texts || []).flatMap((text) => {
         const wide = pen.measureText(text).width + 6;
-        return [[x - wide / 2, y + gap], [x - wide / 2, y - gap - 16], [x + gap, y - 8], [x - gap - wide, y - 8]]
+        const corners = [x + 4, x - 4 - wide].flatMap((left) => [[left, y + gap], [left, y - gap - 16]]);
+        return [[x - wide / 2, y + gap], [x - wide / 2, y - gap - 16], [x + gap, y - 8], [x - gap - wide, y - 8], ...corners]
           .map(([left, top]) => ({ text, box: [left, top, left + wide, top + 16] }));
       });
-      const spot = spots.find((each) => is_free(each.box));
+      const free = spots.filter((each) => is_free(each.box));
+      const spot = free.find((each) => each.text === free[0].text && !is_crossed(each.box)) ?? free[0];
       name.style.display = spot ? "" : "none";
       if (!spot) return;
       taken.push(spot.box);
@@ -152,6 +160,9 @@ const picture = (box, choose) => {
   function show(view, label, chosen, wave) {
     if (!drawn || drawn.of.length !== view.load.length || drawn.made !== view.links.length) lay_out(view, label);
     const root = view.alive.indexOf(1);
+    const total = (of) => of.reduce((sum, each, unit) => sum + (view.alive[unit] ? each : 0), 0);
+    // Colours compare a unit with the average, so that they show the balancing also in a busy network.
+    const average = Math.max(1, total(view.load) / total(view.cpu));
     let is_renamed = false;
     drawn.units.forEach((circle, cluster) => {
       const members = drawn.members[cluster];
@@ -159,7 +170,7 @@ const picture = (box, choose) => {
       const tasks = living.reduce((sum, unit) => sum + view.load[unit], 0);
       const cpus = living.reduce((sum, unit) => sum + view.cpu[unit], 0);
       // Over a wave colours tell how far it is, and not loads.
-      const fill = wave ? null : colour(cpus ? tasks / cpus : 0, living.length > 0);
+      const fill = wave ? null : colour(cpus ? tasks / cpus / average : 0, living.length > 0);
       if (circle.fill_now !== fill) {
         circle.fill_now = fill;
         circle.style.fill = fill || "";

@@ -99,7 +99,8 @@ const replay = (() => {
 
   /**
    * All receipts in one order. Cores record beside each other, so only the order at each unit is known. Of the messages
-   * that can come next, the one that was sent first does: no message is received before it was sent.
+   * that can come next, the one that was sent first does: no message is received before it was sent. Timeouts keep
+   * their order.
    */
   function ordered(wave) {
     const state = start(wave);
@@ -108,6 +109,7 @@ const replay = (() => {
       if (!waiting.has(each[1])) waiting.set(each[1], []);
       waiting.get(each[1]).push(each);
     }
+    const timeouts = wave.got.filter(([, , kind]) => !is_message(kind));
     let oldest = 0;
     const next = () => {
       while (oldest < state.sent.length && state.sent[oldest].is_received) oldest += 1;
@@ -117,7 +119,7 @@ const replay = (() => {
         if (first && first[0] === from && is_message(first[2])) return to;
       }
       // Units give up others when nothing comes any more.
-      return [...waiting.keys()].find((to) => state.units.has(to) && !is_message(waiting.get(to)[0][2]));
+      return timeouts.find((each) => state.units.has(each[1]) && waiting.get(each[1])?.[0] === each)?.[1];
     };
     const all = [];
     while (waiting.size) {
@@ -145,14 +147,12 @@ const replay = (() => {
 
   /**
    * The network of a wave, from that of `/state` some time later. Units are only ever added, each with its links, so it is the
-   * first `count` of them. A unit that has received a message was alive then, and a link that has carried one was whole.
+   * first `of` of them. `dead` and `cut` list the units and links that had failed when the wave started.
    */
-  function network_then(now, count, got) {
-    const messages = got.filter(([, , kind]) => is_message(kind));
-    const alive = new Set(messages.flatMap(([from, to]) => [from, to]));
-    const whole = new Set(messages.flatMap(([from, to]) => [`${from}-${to}`, `${to}-${from}`]));
-    const units = now.units.slice(0, count).map((unit, id) => (alive.has(id) ? [...unit.slice(0, 4), 1, ...unit.slice(5)] : unit));
-    const links = now.links.filter(([a, b]) => a < count && b < count).map(([a, b, cut]) => [a, b, whole.has(`${a}-${b}`) ? 0 : cut]);
+  function network_then(now, { of, dead, cut }) {
+    const is_cut = (a, b) => cut.some((link) => link.includes(a) && link.includes(b));
+    const units = now.units.slice(0, of).map((unit, id) => unit.with(4, Number(!dead.includes(id))));
+    const links = now.links.filter(([a, b]) => a < of && b < of).map(([a, b]) => [a, b, Number(is_cut(a, b))]);
     return { ...now, units, links };
   }
 

@@ -61,10 +61,15 @@ test("a neighbour that is given up is waited for no longer", () => {
   assert.match(words.now(end, name).join(" "), /gets no reply from unit-3.*expects no more answers and decides: 2 of 3 units/);
 });
 
+test("timeouts at different units keep their order", () => {
+  const got = [[0, 1, "out"], [0, 2, "out"], [3, 2, "gave_up"], [2, 0, "back"], [3, 1, "gave_up"], [1, 0, "back"]];
+  assert.deepStrictEqual(replay.ordered({ wave: "0.1", algorithm: "Echo", units: 4, links: [[0, 1], [0, 2], [1, 3], [2, 3]], got }), got);
+});
+
 test("a wave has the network of its time", () => {
   const unit = (id, alive) => [name(id), 8000 + id, 1, 0, alive, 0];
   const now = { units: [unit(0, 1), unit(1, 0), unit(2, 0), unit(3, 1)], links: [[0, 1, 1], [0, 2, 1], [1, 3, 0]] };
-  const then = replay.network_then(now, 3, [[0, 1, "out"], [1, 0, "back"], [2, 0, "gave_up"]]);
+  const then = replay.network_then(now, { of: 3, dead: [2], cut: [[0, 2]] });
   assert.deepStrictEqual(then, { units: [unit(0, 1), unit(1, 1), unit(2, 0)], links: [[0, 1, 0], [0, 2, 1]] });
 });
 

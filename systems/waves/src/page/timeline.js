@@ -12,6 +12,9 @@ const timeline = (() => {
 
   const is_broken = (report) => PROPERTIES.some((name) => report[name] === "broken");
 
+  /** Waves that balance come by themselves every few seconds: they do not take the place of one that was started. */
+  const is_periodic = (report) => report.purpose === "Rebalance";
+
   /** The process of a unit that was revived numbers its waves from the beginning. */
   const is_same = (a, b) => a.wave === b.wave && a.took_us === b.took_us;
 
@@ -49,7 +52,8 @@ const timeline = (() => {
       }
       if (note.what === "report" && !state.reports.some((report) => is_same(report, note.report))) {
         state.reports.push(note.report);
-        if (state.reports.length > REPORTS_MAX) state.reports.shift();
+        const similar = state.reports.filter((report) => is_periodic(report) === is_periodic(note.report));
+        if (similar.length > REPORTS_MAX) state.reports.splice(state.reports.indexOf(similar[0]), 1);
         state.over += 1;
         state.broken += is_broken(note.report) ? 1 : 0;
       }
@@ -95,7 +99,7 @@ const timeline = (() => {
     return { push, at, first: () => gone, end: () => gone + log.length, update: (position) => log[position - gone - 1] };
   }
 
-  return { keep, begin, apply, copied, discrepancy, PROPERTIES };
+  return { keep, begin, apply, copied, discrepancy, is_periodic, PROPERTIES };
 })();
 
 if (typeof module !== "undefined") module.exports = timeline;

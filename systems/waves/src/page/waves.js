@@ -5,6 +5,7 @@
   const LINES_SHOWN = 200;
   /** The waves that can be chosen, and the most messages of one that is gone through step by step. */
   const WAVES_LISTED = 24;
+  const PERIODIC_LISTED = 4;
   const STEPS_MAX = 5000;
   /** In networks of up to so many units the service records every wave. */
   const RECORDED_UNITS_MAX = 256;
@@ -76,7 +77,7 @@
       view = live;
       show(null);
       picture_of.animate(update);
-    }
+    } else figures();
     plot.push(update.at_us / 1000, { discrepancy: discrepancy(live) });
     time.tell();
     log(update);
@@ -90,16 +91,26 @@
 
   // ---- waves to go through
 
-  /** Waves that balance come by themselves every few seconds: they do not take the place of one that was started. */
-  const newest_lesson = () => live.reports.filter((report) => report.purpose !== "Rebalance").pop();
+  const newest_lesson = () => live.reports.findLast((report) => !timeline.is_periodic(report));
+
+  /** The reports of the newest waves, newest first. Only a few of them may be periodic. */
+  function recent() {
+    const newest = (is_periodic, count) => live.reports.filter((report) => timeline.is_periodic(report) === is_periodic).slice(-count);
+    const listed = [...newest(false, WAVES_LISTED), ...newest(true, PERIODIC_LISTED)];
+    return live.reports.filter((report) => listed.includes(report)).reverse();
+  }
 
   /** The wave that is offered to be gone through: the newest, unless one is gone through already. */
   let followed = "";
+  /** Whether a button of this page has started a wave, which then opens at its first step. */
+  let is_expected = false;
   function follow() {
     const last = newest_lesson();
     if (!last || last.wave === followed || time.at() !== null) return;
     followed = last.wave;
-    if (last.messages <= STEPS_MAX) return open_wave(last.wave);
+    const at = is_expected ? 0 : null;
+    is_expected = false;
+    if (last.messages <= STEPS_MAX) return open_wave(last.wave, at);
     // Next would go through the wave before it.
     time.choose(null);
     list_waves();
@@ -107,29 +118,35 @@
 
   function list_waves() {
     const wave = time.wave();
-    const reports = live.reports.filter((report) => report.messages <= STEPS_MAX).slice(-WAVES_LISTED).reverse();
-    const options = reports.map((report) => [report.wave, `${report.algorithm} ${report.wave}, for ${report.purpose.toLowerCase()}`]);
-    if (wave && !options.some(([id]) => id === wave.wave)) options.unshift([wave.wave, `${wave.algorithm} ${wave.wave}`]);
+    const title = (report) => words.title(report, name_of) + (timeline.is_periodic(report) ? " (balancing)" : "");
+    const options = recent().filter((report) => report.messages <= STEPS_MAX).map((report) => [report.wave, title(report)]);
+    if (wave && !options.some(([id]) => id === wave.wave)) options.unshift([wave.wave, title(wave)]);
     $("which").replaceChildren(...[["", "all events"], ...options].map(([value, text]) => element("option", { value }, text)));
     $("which").value = wave ? wave.wave : "";
   }
 
-  /** Asks for what was recorded of a wave, and goes through it from now on. */
-  async function open_wave(id, at = null) {
+  /** Asks for what was recorded of a wave, and goes through it from now on. `check` is the checksum from a link. */
+  async function open_wave(id, at = null, check = null) {
     try {
       const answer = await kit.ask("GET", `/wave/${id}`);
       if (answer.steps_more) throw new Error(`Wave ${id} has too many messages to step through.`);
-      const got = answer.steps.filter((step) => step.kind !== "start").map((step) => [step.from, step.unit, step.kind]);
-      const [report] = answer.reports.slice(-1);
-      go_through(replay.network_then(answer, report.of, got), id, report.algorithm, got, at);
+      const steps = answer.steps.filter((step) => step.kind !== "start").sort((a, b) => a.at_us - b.at_us || a.unit - b.unit);
+      const report = answer.reports.at(-1);
+      const wave = wave_on(replay.network_then(answer, report), id, report.algorithm, steps.map((step) => [step.from, step.unit, step.kind]));
+      wave.got = replay.ordered(wave);
+      if (check && check !== wave_address.checksum(wave.net, replay.write(wave))) {
+        throw new Error(`This link is incomplete, and the service's wave ${id} is another one. Ask for the whole link.`);
+      }
+      go_through(wave, at);
     } catch (error) {
       trouble(error);
     }
   }
 
-  function go_through(of, id, algorithm, got, at) {
-    const links = of.links.map(([a, b]) => [a, b]);
-    time.choose({ wave: id, algorithm, got, links, units: of.units.length, net: of }, at);
+  const wave_on = (of, id, algorithm, got) => ({ wave: id, algorithm, got, links: of.links.map(([a, b]) => [a, b]), units: of.units.length, net: of });
+
+  function go_through(wave, at) {
+    time.choose(wave, at);
     list_waves();
   }
 
@@ -153,22 +170,24 @@
   }
 
   function figures() {
-    const last = live.reports[live.reports.length - 1];
+    const last = live.reports.findLast((report) => report.wave === time.wave()?.wave) ?? newest_lesson() ?? live.reports.at(-1);
+    const number = last?.wave.split(".")[1];
     const tasks = view.load.reduce((sum, each) => sum + each, 0);
     const cpus = view.cpu.reduce((sum, each, unit) => sum + (view.alive[unit] ? each : 0), 0);
     const living = view.alive.filter(Boolean).length;
     say("over", kit.whole(live.over));
-    say("over-more", last ? `the last took ${last.took_us === null ? "–" : kit.micros(last.took_us)}` : "none yet");
+    say("over-more", last ? `no. ${number} took ${last.took_us === null ? "–" : kit.micros(last.took_us)}` : "none yet");
     say("tasks", kit.whole(tasks));
     say("tasks-more", `${kit.whole(living)} units, ${kit.whole(cpus)} CPUs`);
     say("discrepancy", discrepancy(view).toFixed(2));
+    say("messages-name", last ? `Messages in ${last.algorithm} no. ${number}` : "Messages");
     say("messages", last ? kit.whole(last.messages) : "–");
     const sign = last && last.algorithm === "Echo" && last.missing_count === 0 ? "exactly" : "at most";
     say("messages-more", last ? `${sign} ${kit.whole(last.most)} (${last.algorithm}, ${kit.whole(last.links)} links)` : "");
     say("verdict", live.broken ? `${kit.whole(live.broken)} broken` : last ? "none broken" : "–");
     $("verdict").className = `value ${live.broken ? "bad" : "good"}`;
-    say("verdict-more", last && last.missing_count ? `${last.missing_count} missing from the last wave` : PROPERTIES.join(", "));
-    waves.tell(live.reports.slice(-WAVES_LISTED).reverse());
+    say("verdict-more", last && last.missing_count ? `${last.missing_count} missing from that wave` : PROPERTIES.join(", "));
+    waves.tell(recent());
   }
 
   const waves = kit.table($("waves"), [
@@ -215,12 +234,19 @@
       if (answer.status === "error") throw new Error(answer.message || "The request was rejected.");
       trouble(null);
     } catch (error) {
+      is_expected = false;
       trouble(error);
     }
   }
 
-  const at_unit = () => (chosen_unit() !== null && live.alive[chosen.unit] ? `&unit=${port(chosen.unit)}` : "");
-  for (const button of document.querySelectorAll("[data-act]")) button.addEventListener("click", () => act(button.dataset.act + at_unit()));
+  const at_unit = () => (chosen_unit() === null ? "" : `&unit=${port(chosen.unit)}`);
+  for (const button of document.querySelectorAll("[data-act]")) {
+    button.addEventListener("click", () => {
+      is_expected = button.id !== "balance";
+      // A unit stays selected after it was killed, and the next wave should show how the others get by without it.
+      act(button.dataset.act + (live.alive[chosen_unit()] ? at_unit() : ""));
+    });
+  }
   kit.keys.set("Escape", () => choose(null));
   $("tasks-10").addEventListener("click", () => act(`/tasks?count=10${at_unit()}`));
   $("tasks-200").addEventListener("click", () => act(`/tasks?count=200${at_unit()}`));
@@ -272,7 +298,7 @@
     if (wave) {
       address.set("wave", wave.wave);
       address.set("at", time.at());
-      address.set("of", wave.units);
+      for (const [name, value] of wave_address.write(wave.net, replay.write(wave))) address.set(name, value);
     }
     window.history.replaceState(null, "", `?${address}${wave ? `#${replay.write(wave)}` : ""}`);
   }
@@ -281,18 +307,19 @@
     const wanted = new URLSearchParams(location.search);
     const here = new URLSearchParams(net.label);
     const other = ["family", "units", "seed", "topology"].filter((key) => wanted.has(key) && wanted.get(key) !== here.get(key));
-    const words = ["family", "units", "seed", "cpu", "topology"].filter((key) => wanted.has(key)).map((key) => `--${key} ${wanted.get(key)}`);
-    if (other.length) return trouble(new Error(`This link is for another network. To view it, run: waves up ${words.join(" ")}`));
+    const options = ["family", "units", "seed", "cpu", "topology"].filter((key) => wanted.has(key)).map((key) => `--${key} ${wanted.get(key)}`);
+    if (other.length) return trouble(new Error(`This link is for another network. To view it, run: waves up ${options.join(" ")}`));
     const unit = view.ports.indexOf(Number(wanted.get("unit")));
     if (unit >= 0) choose({ unit });
     if (!wanted.has("wave")) return;
     const [id, at] = [wanted.get("wave"), Number(wanted.get("at")) || 0];
     // An address that was typed or shortened has no messages: the service may still have them.
-    if (!location.hash && /^\d+\.\d+$/.test(id)) return open_wave(id, at);
-    const count = Number(wanted.get("of")) || net.units.length;
-    const wave = count <= net.units.length && replay.read(id, location.hash.slice(1), count, net.links);
-    if (wave) go_through(replay.network_then(net, count, wave.got), id, wave.algorithm, wave.got, at);
-    else trouble(new Error("The wave in this link does not match this network."));
+    if (!location.hash && /^\d+\.\d+$/.test(id)) return open_wave(id, at, wanted.get("check"));
+    const then = replay.network_then(net, wave_address.read(wanted));
+    const messages = location.hash.slice(1);
+    const wave = wanted.get("check") === wave_address.checksum(then, messages) && replay.read(id, messages, then.units.length, then.links);
+    if (wave) go_through(wave_on(then, id, wave.algorithm, wave.got), at);
+    else trouble(new Error("The wave in this link does not match this network: its units or links were different, or the link is incomplete."));
   }
 
   // ---- the beginning
@@ -303,15 +330,15 @@
     $("key").dataset.of = String(over_wave);
     const ramp = element("span", { class: "ramp" });
     ramp.style.background = `linear-gradient(90deg, ${[0, 0.5, 1, 1.5, 2].map((height) => picture_of.colour(height, true)).join(",")})`;
-    const entry = (variable, text) => {
-      const square = element("i");
+    const entry = (variable, text, shape) => {
+      const square = element("i", { class: shape });
       square.style.background = `var(${variable})`;
       return element("span", {}, square, text);
     };
-    const messages = [entry("--one", "outgoing message"), entry("--two", "answer"), entry("--four", "sets")];
-    $("key").replaceChildren(...(over_wave
+    const messages = [entry("--six", "outgoing message", "dot"), entry("--two", "answer", "dot"), entry("--four", "sets", "dot")];
+    $("key").replaceChildren(element("span", {}, "3/4 means 3 tasks on 4 CPUs"), ...(over_wave
       ? [entry("--one", "reached by the wave"), entry("--three", "answered or decided; tree link"), ...messages]
-      : [element("span", {}, "idle", ramp, "two tasks per CPU"), ...messages, entry("--three", "moving task")]));
+      : [element("span", {}, "idle", ramp, "twice the average load, and at least two tasks per CPU"), ...messages, entry("--three", "moving task", "dot")]));
   }
 
   async function start() {
@@ -328,10 +355,10 @@
       document.body.classList.add("saved");
       // Nothing is live here.
       kit.keys.delete("l");
-      say("label", `${recorded.algorithm} ${recorded.wave} · ${net.label || "a network"} · ${net.units.length} units, ${net.links.length} links`);
-      return go_through(net, recorded.wave, recorded.algorithm, recorded.got, recorded.at);
+      say("label", `${words.title(recorded, name_of)} · ${words.network(net.label)} · ${net.units.length} units, ${net.links.length} links`);
+      return go_through(wave_on(net, recorded.wave, recorded.algorithm, recorded.got), recorded.at);
     }
-    say("label", `${net.label || "a network"} · ${kit.whole(net.units.length)} units, ${kit.whole(net.links.length)} links on ${net.cores} cores · balancer ${net.balancer || "none"}`);
+    say("label", `${words.network(net.label)} · ${kit.whole(net.units.length)} units, ${kit.whole(net.links.length)} links on ${net.cores} cores · balancer ${net.balancer || "none"}`);
     plot.push(net.at_us / 1000, { discrepancy: discrepancy(live) });
     await restore_from_address();
     kit.live("/events", on_update, { probe: "/healthz" });

@@ -56,7 +56,25 @@ const words = (() => {
   /** Two sentences about the last step; `name(unit)` is what a unit is called. */
   const now = (state, name) => (state.wave.algorithm === "Echo" ? echo : finn)(state, name);
 
-  return { now, list };
+  /** The sentence that follows the last step of Finn's algorithm, whose last message rarely changes anything. */
+  function end({ wave, units }) {
+    const decided = [...units.values()].filter((unit) => unit.is_done).length;
+    return wave.algorithm === "Echo" ? [] : [`The wave is over: ${decided} of ${wave.units} units have decided.`];
+  }
+
+  /** "Echo no. 3 from unit-0" for the wave with the ID 0.3. */
+  function title({ algorithm, wave }, name) {
+    const [initiator, number] = wave.split(".");
+    return `${algorithm} no. ${number} from ${name(Number(initiator))}`;
+  }
+
+  /** "grid network, seed 1" for the label `family=grid&units=9&seed=1&cpu=4`. */
+  function network(label) {
+    const { topology, family, seed } = Object.fromEntries(new URLSearchParams(label));
+    return topology ?? (family ? `${family} network, seed ${seed}` : "a network");
+  }
+
+  return { now, end, title, network, list };
 })();
 
 if (typeof module !== "undefined") module.exports = words;

@@ -7,7 +7,7 @@ use core::time::Duration;
 use machine::{CoreId, Instant, Metrics};
 use std::collections::{BTreeSet, VecDeque};
 
-/// The number of recent reports that are kept.
+/// This many reports of balancing waves are kept, and as many of other waves.
 const REPORTS_MAX: usize = 64;
 
 /// How long the response to a change waits for confirmations, unless the edge timeout is longer. A stopped process sends none. The
@@ -29,8 +29,8 @@ pub(super) struct Coordinator {
     with_tasks: BTreeSet<CoreId>,
     /// Oldest first, which is also the order of the deadlines.
     unconfirmed: VecDeque<Unconfirmed>,
-    /// The reports as JSON, oldest first.
-    reports: VecDeque<String>,
+    /// The reports as JSON, oldest first, each with whether its wave was periodic.
+    reports: Vec<(String, bool)>,
     finished: u64,
     violated: u64,
 }
@@ -80,12 +80,13 @@ impl Coordinator {
     }
 
     /// Stores the report of a finished wave.
-    pub(super) fn add_report(&mut self, report: String, is_violated: bool) {
+    pub(super) fn add_report(&mut self, report: String, is_violated: bool, is_periodic: bool) {
         self.finished += 1;
         self.violated += u64::from(is_violated);
-        self.reports.push_back(report);
-        if self.reports.len() > REPORTS_MAX {
-            self.reports.pop_front();
+        self.reports.push((report, is_periodic));
+        let mut similar = (0..self.reports.len()).rev().filter(|index| self.reports[*index].1 == is_periodic);
+        if let Some(oldest) = similar.nth(REPORTS_MAX) {
+            self.reports.remove(oldest);
         }
     }
 
@@ -93,7 +94,8 @@ impl Coordinator {
     /// report is included.
     pub(super) fn reports(&self, of: Option<WaveId>) -> String {
         let begin = of.map_or(String::new(), |wave| format!("{{\"wave\":\"{wave}\","));
-        let reports = self.reports.iter().map(|report| &**report).filter(|report| report.starts_with(&begin));
+        let reports =
+            self.reports.iter().map(|(report, _)| &**report).filter(|report| report.starts_with(&begin));
         reports.collect::<Vec<&str>>().join(",")
     }
 

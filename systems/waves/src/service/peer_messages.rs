@@ -131,8 +131,12 @@ impl Waves {
                 api.add_loads(to_native(&reply_to.recipient), loads, reports, steps, (network, config), cx);
             }
             ArchivedMessage::HasTasks(has_tasks) => coordinator.set_has_tasks(from, *has_tasks),
-            ArchivedMessage::WaveReport { is_violated } => {
-                coordinator.add_report(String::from_utf8_lossy(blob).into_owned(), *is_violated);
+            ArchivedMessage::WaveReport { is_violated, is_periodic } => {
+                coordinator.add_report(
+                    String::from_utf8_lossy(blob).into_owned(),
+                    *is_violated,
+                    *is_periodic,
+                );
             }
         }
     }

@@ -109,10 +109,14 @@ pub(super) fn proceed(wave: WaveId, next: NextStep, events: &mut LiveEvents, cx:
         NextStep::Count { is_over } => {
             cx.send_to_all_cores(Message::CountWave { wave: wave.to_bits(), is_over });
         }
-        NextStep::Report { json, is_violated } => {
+        NextStep::Report { json, is_violated, is_periodic } => {
             events.note(|| format!("{{\"what\":\"report\",\"report\":{json}}}"));
             let blob = Blob::from(json.into_bytes());
-            cx.send_with_blob(Peer::Core(COORDINATOR), Message::WaveReport { is_violated }, blob);
+            cx.send_with_blob(
+                Peer::Core(COORDINATOR),
+                Message::WaveReport { is_violated, is_periodic },
+                blob,
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct NetworkState {
     pub(crate) graph: Arc<Network>,
     /// The units of this core.
     pub(crate) partition: Arc<Partition>,
-    dead: BTreeSet<UnitId>,
+    pub(crate) dead: BTreeSet<UnitId>,
     /// The cut links, each with the lower unit first.
     pub(crate) cut: BTreeSet<(UnitId, UnitId)>,
     changes: u64,

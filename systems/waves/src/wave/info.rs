@@ -88,6 +88,11 @@ impl Purpose {
         Self::ALL.into_iter().find(|(_, purpose)| *purpose == self).map_or("", |(name, _)| name)
     }
 
+    /// Whether such waves start by themselves every few seconds. Their records must not displace those of other waves.
+    pub(crate) const fn is_periodic(self) -> bool {
+        matches!(self, Self::Rebalance)
+    }
+
     /// Whether an echo collects the load of each unit in addition to the total numbers of units, tasks and CPUs.
     pub(crate) const fn collects_readings(self) -> bool {
         matches!(self, Self::Status | Self::Rebalance)

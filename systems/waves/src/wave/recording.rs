@@ -20,10 +20,10 @@ pub(super) const ALWAYS_UNITS_MAX: usize = 256;
 /// thousand links.
 const STEPS_MAX: usize = 1 << 16;
 
-/// A core keeps at most this many steps (6 MiB) of all finished waves together. Beyond the limit, it evicts the oldest waves.
+/// A core keeps at most this many steps (6 MiB) of the balancing waves, and as many of all others. Beyond the limit, it evicts the oldest.
 const ALL_STEPS_MAX: usize = 1 << 18;
 
-/// A core keeps the recordings of at most this many waves. Core 0 keeps the same number of wave reports.
+/// A core keeps the recordings of at most this many balancing waves, and of as many others. Core 0 keeps the same number of reports.
 const WAVES_MAX: usize = 64;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

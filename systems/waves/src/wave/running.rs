@@ -69,7 +69,8 @@ pub struct RunningWaves {
     waves: BTreeMap<WaveId, RunningWave>,
     /// The finished waves, each with the time at which it can be forgotten.
     finished: BTreeMap<WaveId, Instant>,
-    recordings: Recordings,
+    /// Indexed by [`Purpose::is_periodic`](super::Purpose::is_periodic).
+    recordings: [Recordings; 2],
     dropped: u64,
     output: Output,
 }
@@ -79,7 +80,7 @@ impl RunningWaves {
     #[must_use]
     pub fn new(limits: WaveLimits, cores: u16) -> Self {
         let output = Output { messages: OutgoingMessages::new(cores), events: Vec::new() };
-        let (waves, finished, recordings) = (BTreeMap::new(), BTreeMap::new(), Recordings::default());
+        let (waves, finished, recordings) = (BTreeMap::new(), BTreeMap::new(), Default::default());
         Self { limits, waves, finished, recordings, dropped: 0, output }
     }
 
@@ -105,12 +106,12 @@ impl RunningWaves {
 
     /// Returns the steps of a finished wave, if they were recorded.
     pub(crate) fn recording(&self, wave: WaveId) -> Option<&Recording> {
-        self.recordings.of(wave)
+        self.recordings.iter().find_map(|recordings| recordings.of(wave))
     }
 
     /// Discards all recordings when the network is replaced.
     pub(crate) fn forget_recordings(&mut self) {
-        self.recordings = Recordings::default();
+        self.recordings = Default::default();
         self.waves.values_mut().for_each(|running| running.recording = None);
     }
 
@@ -228,7 +229,7 @@ impl RunningWaves {
         self.finished.insert(wave, now + self.limits.message_age_max());
         let Some(mut running) = self.waves.remove(&wave) else { return WaveCounts::default() };
         if let Some(recording) = running.recording.take() {
-            self.recordings.keep(wave, recording);
+            self.recordings[usize::from(running.info.purpose.is_periodic())].keep(wave, recording);
         }
         running.counts()
     }

@@ -43,6 +43,7 @@ pub(crate) enum NextStep {
         json: String,
         /// Whether a monitor found a violated property.
         is_violated: bool,
+        is_periodic: bool,
     },
 }
 
@@ -53,6 +54,9 @@ struct StartedWave {
     reach: ComponentSize,
     /// The network at the start of the wave.
     network: Arc<Network>,
+    /// The units that were dead at that time, and the links that were cut.
+    dead: Vec<u32>,
+    cut: Vec<[u32; 2]>,
     /// The value of [`NetworkState::intact_version`] when the wave started.
     intact_version: Option<u64>,
     /// The wave has ended, and the final counts are being collected.
@@ -105,6 +109,8 @@ impl StartedWaves {
             reply_to,
             reach: network.partition.component_size(wave.initiator),
             network: network.graph.clone(),
+            dead: network.dead.iter().map(|unit| unit.0).collect(),
+            cut: network.cut.iter().map(|(a, b)| [a.0, b.0]).collect(),
             intact_version: network.intact_version(),
             is_finishing: false,
             decided: BTreeSet::new(),
@@ -300,7 +306,7 @@ impl StartedWave {
         let mut json = format!(
             "{{\"wave\":\"{wave}\",\"algorithm\":\"{algorithm:?}\",\"purpose\":\"{purpose:?}\",\"initiator\":{},\
              \"units\":{},\"of\":{},\"links\":{},\"messages\":{},\"most\":{},\"channel_max\":{},\"beats\":{},\
-             \"gave_up\":{},\"took_us\":{took_us}",
+             \"gave_up\":{},\"took_us\":{took_us},\"dead\":{:?},\"cut\":{:?}",
             wave.initiator.0,
             self.units,
             self.network.units().len(),
@@ -310,6 +316,8 @@ impl StartedWave {
             self.sum.channel_max,
             self.sum.heartbeats,
             self.sum.gave_up,
+            self.dead,
+            self.cut,
         );
         for (name, verdict) in verdicts.named() {
             let _ = write!(json, ",\"{name}\":\"{}\"", verdict.name());
@@ -319,7 +327,7 @@ impl StartedWave {
             missing.map(|each| format!("[{},{},\"{}\"]", each.by.0, each.unit.0, each.reason.name()));
         let (count, missing) = (self.missing.len(), missing.collect::<Vec<_>>().join(","));
         let _ = write!(json, ",\"missing_count\":{count},\"missing\":[{missing}]}}");
-        NextStep::Report { json, is_violated: verdicts.any_violated() }
+        NextStep::Report { json, is_violated: verdicts.any_violated(), is_periodic: purpose.is_periodic() }
     }
 }
 
