@@ -47,6 +47,8 @@ function row_of(told, core, at_ms) {
     hop_rate: grows("hops"),
     in_rate: grows("received"),
     out_rate: grows("sent"),
+    // The server also times the messages of its own housekeeping, which are no hops.
+    ...(told.has_hops ? {} : { hop_p50_us: NaN, hop_p99_us: NaN }),
     hit_share: looked_up ? told.hits / looked_up : NaN,
   };
 }
@@ -64,7 +66,7 @@ const REASONS = {
 function describeArrangement({ active_cores, data_cores, changes, reason }, cores) {
   const state =
     active_cores === 1
-      ? "Gathered: core 0 holds all data and serves the connections."
+      ? "Gathered: core 0 holds all data of this node and serves the connections."
       : `Spread: ${active_cores} of ${cores} cores are in use, and ${data_cores === 1 ? "core 0 holds" : `${data_cores} hold`} the data.`;
   return changes === 0 ? state : `${state} Changes since startup: ${kit.whole(changes)}. Reason for the last: ${REASONS[reason] ?? reason}.`;
 }
@@ -77,7 +79,8 @@ function showSyncs({ slow, last_us, current_us }) {
 
 function tell(told) {
   const at_ms = told.at_ms;
-  const rows = told.cores.map((core, index) => row_of(core, index, at_ms));
+  const has_hops = told.cores.some((core) => core.hops > 0);
+  const rows = told.cores.map((core, index) => row_of({ ...core, has_hops }, index, at_ms));
   const sum = (of) => rows.reduce((total, row) => total + of(row), 0);
   const all = sum((row) => row.rate);
   kit.say("rate", kit.number(all));
@@ -114,12 +117,14 @@ function tell(told) {
   );
 }
 
-Promise.all([import("/keys.js"), import("/replication.js"), import("/shards.js")]).then(([{ keyTables }, { replicationPanel }, { shardsPanel }]) => {
+const modules = ["/node.js", "/keys.js", "/replication.js", "/shards.js"].map((file) => import(file));
+Promise.all(modules).then(([{ refreshNode }, { keyTables }, { replicationPanel }, { shardsPanel }]) => {
   const refreshReplication = replicationPanel(kit);
   const refreshShards = shardsPanel(kit);
   const refreshKeys = keyTables(kit);
   kit.live("/live", (told) => {
     tell(told);
+    refreshNode(kit);
     refreshKeys();
     refreshReplication().then(refreshShards);
   });

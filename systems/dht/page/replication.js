@@ -19,7 +19,6 @@
  * @property {number | null} snapshot_bytes
  * @typedef {object} Cluster The response to `/replication`.
  * @property {number} node
- * @property {string | null} problem
  * @property {number} term
  * @property {number} elections
  * @property {number} committed
@@ -80,9 +79,13 @@ export function replicationPanel(kit) {
     kit.say("replication-summary", [self, ...figures].join(" · "));
     const troubled = cluster.members.filter((member) => state(member) !== "ok");
     const problems = troubled.map((member) => `Node ${member.node}: ${state(member)}.`);
-    if (cluster.problem) problems.unshift(`Not serving: ${cluster.problem}.`);
     kit.say("replication-problems", problems.join(" "));
-    members.tell(cluster.members.map((member) => ({ ...member, lag: Math.max(0, cluster.committed - member.index) })));
+    const rows = cluster.members.map((member) => {
+      // Only a node itself can tell how far its log goes.
+      const index = member.reachable ? member.index : NaN;
+      return { ...member, index, lag: Math.max(0, cluster.committed - index) };
+    });
+    members.tell(rows);
   };
 
   let isReplicated = true;

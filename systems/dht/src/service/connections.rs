@@ -179,6 +179,10 @@ impl Dht {
         }
         while let Some(HttpEvent::Request(request)) = self.metrics_server.on_bytes(conn, input, cx) {
             match request.to {
+                PageRoute::Node => {
+                    let json = health::node_json(&self.node, self.shutdown, &self.engine);
+                    self.metrics_server.respond_json(request.id, 200, &json, cx);
+                }
                 PageRoute::Keys => {
                     self.queries.ask(Asker::StatusPage(request.id), Query::KeySurvey, &self.node, cx)
                 }

@@ -1,9 +1,11 @@
 //! The health checks for load balancers and orchestrators.
 
+use super::node::Node;
 use super::shutdown::Shutdown;
 use crate::execution::engine::Engine;
 use crate::stats::metrics_server::Probe;
 use dht_data::protocol::errors::StorageError;
+use serde_json::json;
 
 /// Returns the error that writes get, if its cause is a disk. A follower passes on the error of its leader.
 pub(super) fn disk_error(engine: &Engine) -> Option<StorageError> {
@@ -44,4 +46,19 @@ pub(super) fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Opti
         Some(_) if probe == Probe::IsReady => view.explain_unreadiness().map(str::to_owned),
         Some(_) => None,
     }
+}
+
+/// Returns the body of `/node`: which node this is, and why it cannot serve all requests.
+pub(super) fn node_json(node: &Node, shutdown: Shutdown, engine: &Engine) -> serde_json::Value {
+    let static_node = match node.limits().md5_share {
+        Some(share) => Some((share.node.0, usize::from(share.count.get()))),
+        None => (!node.config.nodes.is_empty()).then(|| (node.shard.node.0, node.config.nodes.len())),
+    };
+    json!({
+        "address": node.config.network.resp,
+        "member": engine.role.optional_view().map(|view| view.node),
+        "static_node": static_node.map(|(id, count)| json!({ "id": id, "count": count })),
+        "problem": problem(Probe::Serves, shutdown, engine),
+        "unready": problem(Probe::IsReady, shutdown, engine),
+    })
 }

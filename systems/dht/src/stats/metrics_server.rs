@@ -14,6 +14,7 @@ use web::{Asset, HttpConfig, HttpServer, Route, Tokens};
 const ASSETS: &[Asset] = &[
     Asset::html("/", include_str!("../../page/index.html")),
     Asset::js("/page.js", include_str!("../../page/page.js")),
+    Asset::js("/node.js", include_str!("../../page/node.js")),
     Asset::js("/keys.js", include_str!("../../page/keys.js")),
     Asset::js("/replication.js", include_str!("../../page/replication.js")),
     Asset::js("/shards.js", include_str!("../../page/shards.js")),
@@ -38,6 +39,7 @@ const SHOWN: &[(&str, &str)] = &[
 /// The requests that the HTTP server cannot answer by itself.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PageRoute {
+    Node,
     Keys,
     Replication,
     Shards,
@@ -60,6 +62,7 @@ pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
     let host_names = host_names.to_vec();
     let config = HttpConfig { assets: ASSETS, view: write_live, host_names, ..HttpConfig::default() };
     let routes = [
+        Route::get("/node", PageRoute::Node).for_readers(true),
         Route::get("/keys", PageRoute::Keys).for_readers(true),
         Route::get("/replication", PageRoute::Replication).for_readers(true),
         Route::get("/shards", PageRoute::Shards).for_readers(true),
