@@ -26,4 +26,4 @@ pub(crate) use run_json::run_json;
 pub(crate) use run_report::Report;
 pub(crate) use series_table::{Curve, SeriesRow, series_table};
 pub(crate) use text_table::text_table;
-pub(crate) use verdict::InvalidReason;
+pub(crate) use verdict::{InvalidReason, STATUS_INVALID};

@@ -222,13 +222,15 @@ def test_a_capture_of_sidekiq_is_replayed_and_compared(tmp_path):
         runs = [Process([LOADGEN, "run", url(server), *options, out]) for out, server in sides.items()]
         assert [process.wait(WAIT_SECONDS_MAX) for process in runs] == [0, 0]
     compared = loadgen("compare", *sides)
-    assert compared.returncode in (0, 8) and "| BRPOP |" in compared.stdout, compared
+    assert compared.returncode in (0, 6, 8) and "| BRPOP |" in compared.stdout, compared
     assert "failed requests: 0.00 % and 0.00 %" in compared.stdout
     assert "did not send the same operations" not in compared.stdout
     for verdict in "VALID", "INVALID":
         for file in (side / "run.json" for side in sides):
             file.write_text(json.dumps(json.loads(file.read_text()) | {"verdict": verdict}))
-        assert ("verdict is unreliable" in loadgen("compare", *sides).stdout) == (verdict == "INVALID")
+        compared = loadgen("compare", *sides, "--at-least", 1_000_000)
+        assert ("verdict is unreliable" in compared.stdout) == (verdict == "INVALID")
+        assert compared.returncode == (6 if verdict == "INVALID" else 0)
 
 
 def test_selecting_a_database_causes_no_mismatch_of_the_counts(server):

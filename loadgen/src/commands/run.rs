@@ -9,13 +9,11 @@ use crate::measurement::{
 use crate::options::text_file::read_text_with_comments;
 use crate::options::{EventSource, redacted};
 use crate::plan::{RunPlan, STATUS_UNREACHABLE, operations_hash};
-use crate::report::{Report, events_csv, run_json, text_table, warn, write_results};
+use crate::report::{Report, STATUS_INVALID, events_csv, run_json, text_table, warn, write_results};
 use reactor::ExitError;
 use std::fs::File;
 use std::path::Path;
 
-/// Exit status for an invalid result under `--strict`.
-const STATUS_INVALID: u8 = 6;
 /// Exit status when a run with `--fail-if` is invalid, or one of its conditions is true.
 const STATUS_FAILED: u8 = 11;
 

@@ -9,6 +9,7 @@ use super::latencies::{Latencies, RequestTimes};
 use super::stalls::TickDelay;
 use super::status_counts::StatusCounts;
 use super::timeline::Timeline;
+use machine::Instant;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -27,11 +28,32 @@ pub(crate) struct Arrivals {
     pub(crate) bytes: u64,
     /// The bytes that were sent during the same time, or `None` if an agent of the previous release has not counted them.
     pub(crate) sent_bytes: Option<u64>,
+    /// The sum of the pauses between two replies that exceed `PAUSE_MIN`. Merging keeps the minimum.
+    #[serde(default)]
+    pub(crate) silence: Duration,
+    #[serde(skip)]
+    pub(crate) last_reply: Option<Instant>,
+}
+
+impl Arrivals {
+    /// Any busy machine can delay a process for this long.
+    pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+    #[inline]
+    pub(crate) fn record_reply(&mut self, at: Instant) {
+        self.replies += 1;
+        // The kernel's timestamps of different connections are not in order.
+        let last = self.last_reply.unwrap_or(at);
+        if at > last + Self::PAUSE_MIN {
+            self.silence += Duration::from_nanos(at.nanos_since(last));
+        }
+        self.last_reply = Some(at.max(last));
+    }
 }
 
 impl Default for Arrivals {
     fn default() -> Self {
-        Self { replies: 0, bytes: 0, sent_bytes: Some(0) }
+        Self { replies: 0, bytes: 0, sent_bytes: Some(0), silence: Duration::ZERO, last_reply: None }
     }
 }
 
@@ -144,6 +166,7 @@ impl Statistics {
     pub(crate) fn merge(&mut self, other: Self) {
         self.arrived.replies += other.arrived.replies;
         self.arrived.bytes += other.arrived.bytes;
+        self.arrived.silence = self.arrived.silence.min(other.arrived.silence);
         self.arrived.sent_bytes =
             self.arrived.sent_bytes.zip(other.arrived.sent_bytes).map(|(own, other)| own + other);
         self.latencies.merge(&other.latencies);
@@ -226,7 +249,7 @@ mod tests {
     #[test]
     fn arrivals_are_summed() {
         let core = |replies, bytes| Statistics {
-            arrived: Arrivals { replies, bytes, sent_bytes: Some(2 * bytes) },
+            arrived: Arrivals { replies, bytes, sent_bytes: Some(2 * bytes), ..Arrivals::default() },
             ..Statistics::default()
         };
         let mut sum = core(5, 50);

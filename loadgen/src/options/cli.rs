@@ -22,7 +22,7 @@ type List<T> = Vec<T>;
 /// Measures a server's throughput and latency.
 ///
 /// Exit status: 0 success, 1 the target cannot be reached, 2 usage error, 3 this machine cannot generate the load, 4 the
-/// agent's port is in use, 6 the result is invalid and --strict was given, 7 a scenario did not end as expected, 8 the
+/// agent's port is in use, 6 a result is invalid, with --strict or in compare, 7 a scenario did not end as expected, 8 the
 /// second result is slower, 9 saturate did not find the server's limit, 10 a history has an anomaly, 11 a --fail-if
 /// condition is true or its run is invalid, 101 a bug.
 #[derive(Parser, Debug)]

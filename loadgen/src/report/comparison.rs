@@ -6,6 +6,7 @@ mod bootstrap;
 
 use super::command_table::compare_commands;
 use super::histogram_files::read_hlog;
+use super::verdict::STATUS_INVALID;
 use crate::options::{CompareArgs, format_micros, format_rate};
 use bootstrap::{Difference, RESAMPLES, SECONDS_MIN, differences};
 use hdrhistogram::Histogram;
@@ -27,7 +28,7 @@ struct Side {
 }
 
 /// Prints how the second result differs from the first. Returns the exit status, which is 0 unless the second result is
-/// slower.
+/// slower or a run is invalid.
 pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
     let (a, b) = (open(&args.a)?, open(&args.b)?);
     let (first, others) = (&a.runs[0], || a.runs.iter().chain(&b.runs).skip(1));
@@ -64,7 +65,10 @@ pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
         println!("\nWARNING: this verdict is unreliable, because {invalid} of the {all} runs were INVALID");
     }
     let allowed = 1.0 + args.at_least / 100.0;
-    Ok(if fails_more || found.iter().any(|found| found.from > allowed) { STATUS_SLOWER } else { 0 })
+    if fails_more || found.iter().any(|found| found.from > allowed) {
+        return Ok(STATUS_SLOWER);
+    }
+    Ok(if invalid > 0 { STATUS_INVALID } else { 0 })
 }
 
 /// Returns the fraction of requests that failed.

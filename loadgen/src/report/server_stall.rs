@@ -4,15 +4,16 @@
 //! few requests, and the p99 looks normal (coordinated omission). Those few requests fill a large part of the run's *time*, however, and
 //! this module measures that part.
 
-use crate::measurement::Statistics;
+use crate::measurement::{Arrivals, Statistics};
 use crate::options::{format_count, format_micros};
 use crate::plan::Load;
 use hdrhistogram::Histogram;
+use std::time::Duration;
 
-/// A request has waited for a stall if it took more than this many times the usual time, and more than `STALL_MIN_US`.
+/// A request has waited for a stall only if it took more than this many times the usual time.
 const USUAL_FACTOR: u64 = 5;
-/// Any busy machine can delay a process for this long.
-const STALL_MIN_US: u64 = 50_000;
+/// If other replies kept arriving, the request must also have taken longer than this, because some pages of a site may always be slow.
+const PARTIAL_STALL_MIN: Duration = Duration::from_secs(1);
 /// Stalls make a run invalid if they fill more than this fraction of it. At a fixed rate, they would then have raised the p99.
 const SHARE_MAX: f64 = 0.01;
 
@@ -23,16 +24,16 @@ pub(super) fn hidden_stall(load: &Load, stats: &Statistics) -> Option<String> {
         return None;
     }
     let times = &stats.latencies.undelayed;
-    // Some pages of a site may always be slow, so the usual time is the p99. If all replies have paused, however, the p99 of a slow
-    // server may itself be the stall, which the lower percentiles still hide.
-    let usual_us = times.value_at_quantile(if has_silent_second(load, stats) { 0.5 } else { 0.99 });
-    let normal_max_us = STALL_MIN_US.max(USUAL_FACTOR * usual_us);
+    let seconds = stats.measured?.as_secs_f64();
+    // If all replies have paused, the p99 of a slow server may itself be the stall, which the lower percentiles still hide.
+    let has_paused = stats.arrived.silence.as_secs_f64() > seconds * SHARE_MAX;
+    let (usual, stall_min) = if has_paused { (0.5, Arrivals::PAUSE_MIN) } else { (0.99, PARTIAL_STALL_MIN) };
+    let normal_max_us = (stall_min.as_micros() as u64).max(USUAL_FACTOR * times.value_at_quantile(usual));
     let (requests, waited) = longer_than(normal_max_us, times);
     // A long stall of loadgen itself means that the whole machine was frozen, which the verdict reports.
     let (_, frozen) = longer_than(normal_max_us, &stats.latencies.hiccup);
     let in_flight = (stats.connections as f64 * f64::from(load.pipeline)).max(1.0);
-    let share =
-        (waited / in_flight - frozen.min(stats.stalled.as_secs_f64())) / stats.measured?.as_secs_f64();
+    let share = (waited / in_flight - frozen.min(stats.stalled.as_secs_f64())) / seconds;
     (share > SHARE_MAX).then(|| {
         format!(
             "server stalled: {} of {} requests took up to {}, and filled about {:.0} % of the run. A closed loop \
@@ -43,14 +44,6 @@ pub(super) fn hidden_stall(load: &Load, stats: &Statistics) -> Option<String> {
             share.min(1.0) * 100.0,
         )
     })
-}
-
-/// Returns whether a whole second of the measurement passed without a successful reply.
-fn has_silent_second(load: &Load, stats: &Statistics) -> bool {
-    let end = load.warm_up + stats.measured.unwrap_or_default();
-    let seconds = load.warm_up.as_secs_f64().ceil() as u64..end.as_secs();
-    let rows = stats.timeline.rows();
-    rows.iter().filter(|row| seconds.contains(&row.second) && row.answered() > 0).count() < seconds.count()
 }
 
 /// Returns how many of the times exceed `limit_us`, and their sum in seconds.
@@ -67,21 +60,14 @@ fn longer_than(limit_us: u64, times: &Histogram<u64>) -> (u64, f64) {
 mod tests {
     use super::*;
     use crate::plan::RunPlan;
-    use std::ops::Range;
-    use std::time::Duration;
+    use machine::Instant;
 
     /// Checks a run of ten seconds on 50 connections. `times` has pairs of a time in ms and a number of requests.
     #[track_caller]
-    fn check(options: &str, times: &[(u64, u64)], own_stall_seconds: u64, expected: Option<&str>) {
-        check_with_replies_in(0..10, options, times, own_stall_seconds, expected);
-    }
-
-    #[track_caller]
-    fn check_with_replies_in(
-        seconds: Range<u64>,
+    fn check(
         options: &str,
         times: &[(u64, u64)],
-        own_stall_seconds: u64,
+        (silence_ms, own_stall_seconds): (u64, u64),
         expected: Option<&str>,
     ) {
         let plan =
@@ -92,11 +78,9 @@ mod tests {
             stalled: Duration::from_secs(own_stall_seconds),
             ..Statistics::default()
         };
-        for second in seconds {
-            stats.timeline.advance_to(second);
-            stats.timeline.record(1_000);
+        for at_ms in [0, silence_ms] {
+            stats.arrived.record_reply(Instant::ZERO + Duration::from_millis(at_ms));
         }
-        stats.timeline.finish();
         for (ms, requests) in times {
             stats.latencies.undelayed.saturating_record_n(ms * 1000, *requests);
         }
@@ -108,23 +92,26 @@ mod tests {
     }
 
     #[test]
-    fn stalls_that_the_p99_hides_are_reported_with_their_share_of_the_run() {
-        check("", &[(1, 250_000), (5000, 50)], 0, Some("50 %"));
-        check("", &[(1, 400_000), (200, 500)], 0, Some("20 %"));
-        check("", &[(1, 490_000), (200, 50)], 0, Some("2 %"));
-        check_with_replies_in(0..5, "", &[(100, 2500), (5000, 50)], 0, Some("50 %"));
-        check("--pipeline 4", &[(4, 250_000), (5000, 200)], 0, Some("50 %"));
+    fn stalls_that_the_percentiles_hide_are_reported_with_their_share_of_the_run() {
+        check("", &[(1, 250_000), (5000, 50)], (5000, 0), Some("50 %"));
+        check("", &[(1, 400_000), (200, 500)], (2000, 0), Some("20 %"));
+        check("", &[(1, 490_000), (200, 50)], (200, 0), Some("2 %"));
+        check("", &[(100, 2500), (5000, 50)], (5000, 0), Some("50 %"));
+        check("--pipeline 4", &[(4, 250_000), (5000, 200)], (5000, 0), Some("50 %"));
+        // Only one of the server's five workers is frozen.
+        check("", &[(1, 450_000), (5000, 10)], (0, 0), Some("10 %"));
     }
 
     #[test]
     fn other_delays_are_not_reported() {
-        // The stall is short, it holds up one connection, or other replies arrive beside the slow ones.
-        check("", &[(1, 490_000), (90, 50)], 0, None);
-        check("", &[(1, 490_000), (4000, 1)], 0, None);
-        check("", &[(100, 2500), (5000, 50)], 0, None);
+        // The stall is short, it holds up one connection, or other replies arrive beside a few slow ones.
+        check("", &[(1, 490_000), (90, 50)], (90, 0), None);
+        check("", &[(1, 490_000), (4000, 1)], (0, 0), None);
+        check("", &[(1, 450_000), (100, 450)], (0, 0), None);
+        check("", &[(100, 2500), (5000, 50)], (0, 0), None);
         // The run has a schedule, or loadgen was frozen as well.
-        check("--rate 25000", &[(1, 250_000), (5000, 50)], 0, None);
-        check("", &[(1, 250_000), (5000, 50)], 5, None);
-        check("", &[], 0, None);
+        check("--rate 25000", &[(1, 250_000), (5000, 50)], (5000, 0), None);
+        check("", &[(1, 250_000), (5000, 50)], (5000, 5), None);
+        check("", &[], (0, 0), None);
     }
 }

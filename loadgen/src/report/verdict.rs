@@ -12,6 +12,8 @@ use crate::plan::Load;
 use hdrhistogram::Histogram;
 use std::time::Duration;
 
+/// The exit status for an invalid result.
+pub(crate) const STATUS_INVALID: u8 = 6;
 /// The percentiles that are checked. Each entry has a name, a quantile and a tolerance in µs. If the generator's delays
 /// raise the percentile by no more than the tolerance, they do not invalidate the run. For the median, the tolerance
 /// covers the wake-up latency. For the higher percentiles, the tolerance covers the timer precision and the length of

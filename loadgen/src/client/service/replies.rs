@@ -53,7 +53,7 @@ impl Client {
     pub(super) fn count_success(&mut self, request: &Request, times: RequestTimes, received: Instant) {
         self.result.record_reply(times, request.measured);
         if let Some(arrivals) = self.arrivals_at(received) {
-            arrivals.replies += 1;
+            arrivals.record_reply(received);
         }
     }
 

@@ -8,7 +8,6 @@
  */
 
 /* exported wave_address */
-/* exported wave_address */
 const wave_address = (() => {
   /**
    * Returns the FNV-1a hash of a wave's messages and its network. It differs if a link is opened for another network, if a

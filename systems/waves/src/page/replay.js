@@ -150,7 +150,8 @@ const replay = (() => {
    * first `of` of them. `dead` and `cut` list the units and links that had failed when the wave started.
    */
   function network_then(now, { of, dead, cut }) {
-    const is_cut = (a, b) => cut.some((link) => link.includes(a) && link.includes(b));
+    const cut_links = new Set(cut.map(String));
+    const is_cut = (a, b) => cut_links.has(`${a},${b}`) || cut_links.has(`${b},${a}`);
     const units = now.units.slice(0, of).map((unit, id) => unit.with(4, Number(!dead.includes(id))));
     const links = now.links.filter(([a, b]) => a < of && b < of).map(([a, b]) => [a, b, Number(is_cut(a, b))]);
     return { ...now, units, links };

@@ -319,7 +319,7 @@
     const messages = location.hash.slice(1);
     const wave = wanted.get("check") === wave_address.checksum(then, messages) && replay.read(id, messages, then.units.length, then.links);
     if (wave) go_through(wave_on(then, id, wave.algorithm, wave.got), at);
-    else trouble(new Error("The wave in this link does not match this network: its units or links were different, or the link is incomplete."));
+    else trouble(new Error("The wave in this link cannot be shown: its units or links were different, the link is incomplete, or an earlier release made it."));
   }
 
   // ---- the beginning
