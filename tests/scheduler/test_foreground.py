@@ -142,7 +142,7 @@ def test_a_missed_run_is_logged_as_missed(node):
 
 
 def test_a_lost_run_is_not_announced_to_start_again(node):
-    process = cron(node, f"@reboot echo began; {AWAIT_GATE}", "--finish-jobs", "--drain-timeout=2s")
+    process = cron(node, f"@reboot echo began; {AWAIT_GATE}", "--drain-timeout=2s")
     logged(process, "began")
     process.terminate()
     assert "start again" not in logged(process, "failed: it was interrupted.*\n")[0]
@@ -151,7 +151,7 @@ def test_a_lost_run_is_not_announced_to_start_again(node):
 def test_a_single_command_that_handles_sigterm_has_its_own_result(node):
     (node.home / "graceful").write_text(f"trap 'exit $1' TERM; echo began; {AWAIT_GATE}")
     lines = ["cd . && sh graceful 0 2>&1", "sh graceful 3", "sh graceful 0 && true"]
-    process = cron(node, "".join(f"@reboot {line}\n" for line in lines))
+    process = cron(node, "".join(f"@reboot {line}\n" for line in lines), "--signal-jobs")
     logged(process, r"(?s)began.*began.*began")
     stop(process)
     results = re.findall(r"\) (succeeded|failed: exit status \d+|failed: it was killed)", process.logged())
@@ -162,7 +162,7 @@ def test_a_command_that_exits_before_its_shell_gets_the_cpu_has_its_own_result(n
     jobs = 20
     (node.home / "graceful").write_text(f"trap 'exit 0' TERM; chrt --idle -p 0 $PPID; echo began; {AWAIT_GATE}")
     crontab = "".join(f"@reboot cd . && sh graceful {job}\n" for job in range(jobs))
-    process = cron(node, crontab, prefix=["taskset", "-c", str(min(os.sched_getaffinity(0)))])
+    process = cron(node, crontab, "--signal-jobs", prefix=["taskset", "-c", str(min(os.sched_getaffinity(0)))])
     until(lambda: process.logged().count("began") == jobs, "the start of all jobs")
     stop(process)
     assert re.findall(r"\) (succeeded|failed)", process.logged()) == ["succeeded"] * jobs
@@ -170,7 +170,7 @@ def test_a_command_that_exits_before_its_shell_gets_the_cpu_has_its_own_result(n
 
 def test_sigterm_is_forwarded_and_the_job_is_awaited(node):
     line = f"{EVERY_SECOND} trap 'echo signalled' TERM; echo began; {AWAIT_GATE}; echo ended"
-    process = cron(node, line, "--drain-timeout=1h", "--log-format=json")
+    process = cron(node, line, "--signal-jobs", "--drain-timeout=1h", "--log-format=json")
     logged(process, r"(?s)began.*the previous run had not ended")
     process.terminate()
     logged(process, "signalled")
@@ -181,8 +181,9 @@ def test_sigterm_is_forwarded_and_the_job_is_awaited(node):
     assert printed == ["began", "signalled", "ended"] and "succeeded" in process.logged()
 
 
-def test_finish_jobs_withholds_sigterm(node):
-    process = cron(node, f"@reboot echo began; {AWAIT_GATE}; echo ended", "--finish-jobs", "--passthrough-logs")
+@pytest.mark.parametrize("options", [[], ["--finish-jobs"]], ids=["default", "finish-jobs"])
+def test_a_stop_waits_for_the_running_job(node, options):
+    process = cron(node, f"@reboot echo began; {AWAIT_GATE}; echo ended", *options, "--passthrough-logs")
     logged(process, "began")
     process.terminate()
     logged(process, "waiting up to")
@@ -213,12 +214,12 @@ def test_replaced_containers_run_no_occurrence_twice(node, full):
     """Each container starts before its predecessor ends, by SIGTERM or SIGKILL and in the middle of a job."""
     crontab = f"{EVERY_SECOND} echo $SCHEDULED_TIME >> short; echo ran\n"
     crontab += f"{EVERY_SECOND} printenv SCHEDULED_TIME >> long; echo ran; sleep 600"
-    process = cron(node, crontab, "--data=data", prefix=container("hostname first"))
+    process = cron(node, crontab, "--data=data", "--signal-jobs", prefix=container("hostname first"))
     first_job = logged(process, r"crontab:echo \((\w+)\) succeeded")[1]
     replacements = 10 if full else 2
     for number in range(replacements):
         logged(process, r"\[printenv\]")
-        successor = start(node, "--data=data", prefix=container(f"hostname host{number}"))
+        successor = start(node, "--data=data", "--signal-jobs", prefix=container(f"hostname host{number}"))
         logged(successor, "waiting for the other")
         init = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
         os.kill(init, signal.SIGKILL if number % 2 else signal.SIGTERM)
@@ -235,7 +236,7 @@ def test_replaced_containers_run_no_occurrence_twice(node, full):
 @pytest.mark.parametrize("is_init", [False, True], ids=["plain", "PID 1"])
 def test_sigquit_stops_it_as_it_stops_supercronic(node, is_init):
     job = f"trap 'echo stopping; exit 0' TERM; grep SigBlk /proc/self/status; {AWAIT_GATE}"
-    process = cron(node, f"@reboot {job}", prefix=container("true") if is_init else ())
+    process = cron(node, f"@reboot {job}", "--signal-jobs", prefix=container("true") if is_init else ())
     assert int(logged(process, r"SigBlk:\s+(\w+)")[1], 16) == 0
     children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
     os.kill(int(children.read_text()) if is_init else process.pid, signal.SIGQUIT)

@@ -63,7 +63,7 @@ def wait_for_hang(node):
 
 def test_other_jobs_borrow_the_cpus_of_a_hung_job():
     with Single("--cpu=4") as node:
-        node.serve().apply(poll("schedule = '* * * * * *', overlap = 'allow'"))
+        node.serve().apply(poll("schedule = '* * * * * *', overlap = 'allow', cpu = 1"))
         until(lambda: len(marks(node)) == 4, "a full node")
         node.submit("true", "--cpu=3", "--timeout=2d", "--wait")
         assert len(marks(node)) == 4
@@ -84,8 +84,9 @@ def test_a_slow_job_keeps_its_reservation_and_jobs_that_wait_for_it_block_nobody
 
 def test_further_runs_of_a_hung_job_leave_memory_for_others():
     with Single("--cpu=4", "--memory-mb=10000") as node:
-        node.serve().apply(poll("schedule = '* * * * * *', memory-mb = 5000"))
-        wait_for_hang(node)
+        node.serve().apply(poll(f"schedule = '{LEAP_DAY}', memory-mb = 5000, overlap = 'allow', warn-after = 1"))
+        node.run("run", "poll")
+        until(lambda: "takes too long" in node.attempt("status", "--check").stdout, "the problem")
         node.submit("sleep 1", "--wait")
         second = node.run("run", "poll")
         node.submit("true", "--memory-mb=5000", "--wait")

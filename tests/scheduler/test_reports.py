@@ -1,4 +1,4 @@
-"""Tests that failures and interruptions are reported, and that `apply` warns of surprises."""
+"""Tests that failures and interruptions are reported, and that `apply` refuses a second copy of a crontab."""
 
 import re
 
@@ -48,35 +48,6 @@ def test_a_stop_waits_for_a_handwritten_job_but_not_for_an_imported_one():
         assert node.processes[1].wait(WAIT_SECONDS_MAX) == 0
         ended = node.serve().query(f"jobs/{job}")
         assert (ended["state"], ended["attempt"]) == ("finished", 1)
-
-
-def test_apply_warns_of_utc_and_of_discarded_files():
-    def warnings(zone, keys=""):
-        node.env["TZ"] = zone
-        job = f'[job.a]\nschedule = "{LEAP_DAY}"\ncommand = "date > a"\ntimeout = "1h"\nmemory-mb = 64\n{keys}'
-        return node.attempt("apply", "--name=mine", "-", text=job).stderr
-
-    with Single() as node:
-        node.serve()
-        assert re.search(r'(?s)discarded.*UTC.*"Europe/London"', warnings("Europe/London"))
-        assert warnings("Etc/UTC", 'outputs = ["a"]') == ""
-        assert warnings("America/New_York", 'timezone = "UTC"\ndirectory = "~"') == ""
-
-
-def test_apply_warns_if_a_file_from_another_directory_removes_jobs():
-    def warnings(directory, job, *options):
-        file = node.home / directory / "jobs.toml"
-        file.parent.mkdir(exist_ok=True)
-        file.write_text(f'outputs = []\njob.shared.command = "true"\njob.{job}.command = "true"')
-        return node.attempt("apply", file, *options).stderr
-
-    with Single() as node:
-        node.serve()
-        assert warnings("shop", "orders") == warnings("shop", "invoices") == ""
-        stop(node.processes[1])
-        node.serve()
-        for options in [["--dry-run"], []]:
-            assert f"{node.home}/shop, and this file removes its jobs invoices;" in warnings("blog", "feed", *options)
 
 
 def test_apply_refuses_a_crontab_whose_former_host_is_gone():

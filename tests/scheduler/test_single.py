@@ -86,15 +86,6 @@ def test_cancel_takes_a_name_only_if_one_such_job_is_unfinished(node):
     node.run("result", "--wait", waiting)
 
 
-def test_apply_warns_of_the_default_limits_of_scheduled_jobs(node):
-    def warnings(keys):
-        text = f"job.other.command = 'true'\njob.a = {{ command = 'true', schedule = '{LEAP_DAY}'{keys} }}"
-        return node.attempt("apply", "--name", "mine", "-", text=text).stderr
-
-    assert "job a is killed after the default of 60 s" in warnings("") and "128 MiB" in warnings(", timeout = 5")
-    assert warnings(", timeout = 5, soft-limits = true") == ""
-
-
 def test_an_imported_job_has_no_tmpdir_and_jobs_survive_a_cleaner(node):
     imported = node.run("import-crontab", "-", text="0~5 0 29 2 * echo ${TMPDIR-unset}")
     node.apply(imported + "\n[job.files]\ncommand = 'touch $JOB_DIR/a'\noutputs = 'a'")

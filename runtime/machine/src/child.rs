@@ -71,11 +71,14 @@ pub struct Sandbox {
     pub directory: PrivateDirectory,
     /// The names and contents of files that are written to the private directory before the child starts.
     pub files: Vec<(Box<str>, Box<str>)>,
-    /// The working directory, or `None` for the private directory. A leading `~` means the child's `HOME`.
+    /// The working directory, or `None` for the private directory. A leading `~` means the child's `HOME`. A child of
+    /// another user than root starts in `/` if the directory is `~` and that user's home is missing.
     pub working_directory: Option<Box<str>>,
     /// Absolute paths to hide from a child that is neither isolated nor run as another user. It cannot open such a file, and finds such
     /// a directory empty. Missing paths are skipped. The child does not start if the machine cannot hide the others.
     pub hidden: Vec<Box<str>>,
+    /// Whether the descendants of an isolated child keep running if the child exits by itself, even after the supervisor has exited.
+    pub leaves_descendants: bool,
 }
 
 /// How the private directory of an isolated child relates to [`Command::dir`].

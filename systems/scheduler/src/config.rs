@@ -158,12 +158,15 @@ pub struct WorkerConfig {
     pub labels: BTreeMap<String, String>,
     /// Whether the node still runs the jobs that require an earlier value of its label `host`.
     pub keeps_host_names: bool,
-    /// How long this node's jobs keep running without contact to a leader. The default and minimum is one second.
+    /// How long this node's jobs keep running without contact to a leader. The default and minimum is one second. The
+    /// program sets it to `scheduled_timeout`, except in `scheduler up`.
     pub timeout: Duration,
     /// Like `timeout`, for the jobs of runs. The default is five minutes.
     pub scheduled_timeout: Duration,
-    /// The directory in which jobs get their working directories.
+    /// The directory in which jobs get their private directories.
     pub work_dir: Box<str>,
+    /// Where jobs without a private directory run. It is `None` if all jobs are isolated, which is the default.
+    pub account: Option<Account>,
     /// Each job with input or output files gets a user ID from this range. If the range is empty, the files of those jobs belong to this
     /// process's user.
     pub job_users: Range<u32>,
@@ -173,6 +176,15 @@ pub struct WorkerConfig {
     pub kept_output_max: u64,
     /// The command-line options that a replacement of this node should have.
     pub replacement_options: Vec<String>,
+}
+
+/// What cron would give to the jobs of the node's user.
+#[derive(Clone, Debug)]
+pub struct Account {
+    /// The working directory.
+    pub directory: Box<str>,
+    /// The variables that a job gets unless it sets them itself.
+    pub variables: BTreeMap<String, String>,
 }
 
 impl Default for WorkerConfig {
@@ -186,6 +198,7 @@ impl Default for WorkerConfig {
             timeout: Duration::from_secs(1),
             scheduled_timeout: WorkerTimeout::SCHEDULED.get(),
             work_dir: "/".into(),
+            account: None,
             job_users: 0..0,
             allowed_users: Some(Vec::new()),
             kept_output_max: 1 << 30,

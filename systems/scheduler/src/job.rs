@@ -4,6 +4,7 @@
 
 mod command;
 pub(crate) mod cron_mail;
+mod defaults;
 mod duration;
 mod earlier_output;
 pub(crate) mod files;
@@ -19,6 +20,8 @@ pub(crate) mod secrets;
 mod spec;
 mod state;
 
+pub(crate) use defaults::Restriction;
+pub use defaults::add_earlier_defaults;
 pub use duration::parse_duration;
 pub use id::JobId;
 pub use labels::parse_label;

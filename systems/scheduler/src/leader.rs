@@ -8,6 +8,7 @@
 //! effect, or until a timeout shows that it was lost.
 
 mod liveness;
+mod overlap;
 mod placement;
 mod reservation;
 mod shares;
@@ -18,7 +19,7 @@ mod worker_status;
 pub(crate) use placement::{Candidate, exclude_leader, waiting_reason};
 pub(crate) use shares::Shares;
 
-use crate::job::{Demand, Job, JobId, JobState, Size};
+use crate::job::{Demand, Job, JobId, JobState, Size, TIMEOUT_MAX};
 use crate::lease::{Confirmations, LEASE};
 use crate::message::Heartbeat;
 use crate::state_machine::hung::HungJobs;
@@ -232,7 +233,8 @@ impl Leader {
         }
         let mut workers = self.candidates(now, store, takes_jobs);
         let hung = Arc::clone(&self.hung);
-        let needs_room = hung.is_empty() && !store.waiting_demands().any(|demand| demand.size.is_zero());
+        let may_fit_anyway = |demand: &Demand| demand.is_of_run || demand.size.cpu_milli == 0;
+        let needs_room = hung.is_empty() && !store.waiting_demands().any(may_fit_anyway);
         let is_full = |workers: &[Candidate]| needs_room && workers.iter().all(Candidate::is_full);
         if is_full(&workers) {
             return;
@@ -255,6 +257,7 @@ impl Leader {
                 || (self.may_forget && job.spec.at_most_once)
                 || self.is_backing_off(clocks, job)
                 || self.may_still_run(now, job, store)
+                || shares.overlaps(job)
                 || liveness::schedule_of(job, store).is_some_and(|name| stopping.contains(name))
             {
                 continue;
@@ -312,16 +315,17 @@ impl Leader {
         Action::Propose(Change::Assigned { id, attempt, worker, boot_id, why })
     }
 
-    /// Returns the jobs that workers hold, except those that hang. This leader does not know how long the jobs started by a previous leader
-    /// have been running, so it assumes that they have just begun.
+    /// Returns the jobs that workers hold, except those that hang or may never end. This leader does not know how long the jobs started by
+    /// a previous leader have been running, so it assumes that they have just begun.
     fn held_jobs(&self, now: Instant, store: &JobStore, shares: &Shares<'_>) -> Vec<HeldJob> {
         let assigned = store.with_workers().filter_map(|job| Some((job, job.worker?)));
         let assigning = self.assigning.iter().filter_map(|(id, each)| Some((store.job(*id)?, each.worker)));
-        let held = assigned.chain(assigning).filter(|(job, _)| !shares.is_hung(job)).map(|(job, worker)| {
-            let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
-            let left = Duration::from_millis(job.spec.timeout_ms).saturating_sub(ran);
-            HeldJob { left, worker, size: job.spec.size() }
-        });
+        let held =
+            assigned.chain(assigning).filter(|(job, _)| !shares.is_hung(job)).filter_map(|(job, worker)| {
+                let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
+                let left = job.spec.time_limit().map_or(TIMEOUT_MAX, |limit| limit.saturating_sub(ran));
+                (!job.spec.is_long(ran)).then(|| HeldJob { left, worker, size: job.spec.size() })
+            });
         held.collect()
     }
 
@@ -351,10 +355,7 @@ impl Leader {
         let mut found: BTreeMap<u16, Candidate> = BTreeMap::new();
         for (number, worker) in &self.workers {
             if is_candidate(number, worker) && (*number != self.me || knows_all) {
-                let resources = worker.heartbeat.resources;
-                let candidate =
-                    Candidate { worker: *number, resources, assigned_cpu_milli: 0, assigned_memory_mb: 0 };
-                found.insert(*number, candidate);
+                found.insert(*number, Candidate::new(*number, worker.heartbeat.resources));
             }
         }
         let assigned = store.with_workers().filter_map(|job| Some((job.worker?, job.spec.size())));

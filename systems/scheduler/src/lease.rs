@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// this long is shown as dead.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 
-/// The minimum and default time for which a worker keeps running its programs without an acknowledgement from the leader. It is long enough
+/// The minimum time for which a worker keeps running its programs without an acknowledgement from the leader. It is long enough
 /// for a new leader to be elected.
 pub(crate) const STOP_AFTER: Duration = Duration::from_millis(1000);
 
@@ -40,7 +40,7 @@ pub(crate) struct WorkerTimeout(Duration);
 impl WorkerTimeout {
     pub(crate) const MIN: Self = Self(STOP_AFTER);
 
-    /// The default for the jobs of runs, which are often long, and rarely urgent.
+    /// The default. A stall of a few seconds is far more common than a dead machine, and must not make a job run twice.
     pub(crate) const SCHEDULED: Self = Self(Duration::from_secs(300));
 
     pub(crate) fn get(self) -> Duration {

@@ -24,6 +24,8 @@
 //! | dependencies, runs, arrays, and the history of jobs | `state_machine`, `state_machine::records` |
 //! | cron expressions, and starting exactly one run for each occurrence | `schedule`, `state_machine::definitions::occurrences` |
 //! | late runs | `state_machine::definitions::alarms` |
+//! | the defaults, with which a job runs as under cron | `job::defaults`, `worker::launch` |
+//! | manual runs and retries that must not overlap | `leader::overlap` |
 //! | hung jobs | `state_machine::definitions::hung`, `leader::shares` |
 //! | reporting why a job is waiting | `node::waiting` |
 //! | starting jobs on a full disk | `node::unlogged_starts` |
@@ -74,7 +76,9 @@ pub mod cron {
 // The two services and their configurations.
 pub use client::{ClientPage, ClientPageConfig, NodeSpec};
 pub use config::process::{Logger, ProcessConfig, Severity};
-pub use config::{Access, ApiConfig, ClusterConfig, Config, Founding, SENDMAIL, StorageConfig, WorkerConfig};
+pub use config::{
+    Access, Account, ApiConfig, ClusterConfig, Config, Founding, SENDMAIL, StorageConfig, WorkerConfig,
+};
 pub use crash_point::CrashPoint;
 pub use members::member::{Member, NodeKind};
 pub use members::{LINK_OFFSET, MemberList, REMOVED, REMOVED_LINE, SUPERVISED_VARIABLE, key_check};
@@ -83,7 +87,7 @@ pub use service::Scheduler;
 // The checks and formats that the program's client commands share with the nodes.
 pub use api::check_job;
 pub use file_set::{Chunk, EntryKind, FileEntry, Manifest, Packer, Reader, Sink, Unpacker, relative_path};
-pub use job::{JobId, parse_duration, parse_label};
+pub use job::{JobId, add_earlier_defaults, parse_duration, parse_label};
 pub use timetable::{check_schedule, ever_matches};
 
 // The state that simulations, integration tests and fuzzers inspect.

@@ -6,6 +6,7 @@
 //! that assigned the attempt, the job store still shows the attempt as assigned to this worker, and the attempt has not run here before.
 
 mod attempt;
+mod background;
 pub(crate) mod cron;
 mod directory_probes;
 pub(crate) mod drain;
@@ -14,13 +15,14 @@ mod launch;
 pub(crate) mod mask;
 mod output;
 
-use crate::config::Config;
+use crate::config::{Account, Config};
 use crate::job::output::OutputPart;
 use crate::job::{JobId, JobState};
 use crate::lease::{OwnLease, WorkerTimeout};
 use crate::state_machine::{CANCELLED, Change, JobStore};
 use crate::workspace::Workspaces;
 use attempt::{Attempt, StopReason};
+use background::BackgroundPipes;
 use core::time::Duration;
 use directory_probes::DirectoryProbes;
 use drain::Drain;
@@ -56,6 +58,7 @@ pub(crate) struct Worker {
     me: u16,
     boot_id: u64,
     work_dir: Box<str>,
+    account: Option<Account>,
     cluster_key: Option<Key>,
     allowed_users: Option<Vec<String>>,
     kept_output_max: u64,
@@ -68,6 +71,7 @@ pub(crate) struct Worker {
     attempts: BTreeMap<AttemptId, Attempt>,
     by_process: BTreeMap<ChildId, AttemptId>,
     by_pipe: BTreeMap<ConnId, AttemptId>,
+    background: BackgroundPipes,
     /// The attempts that the leader has asked this worker to start, each with the index of the entry that assigned it.
     /// An attempt starts once that entry has been applied.
     requested: BTreeMap<AttemptId, u64>,
@@ -88,6 +92,7 @@ impl Worker {
             me,
             boot_id,
             work_dir: config.worker.work_dir.clone(),
+            account: config.worker.account.clone(),
             cluster_key: config.cluster.key.clone(),
             allowed_users: config.worker.allowed_users.clone(),
             kept_output_max: config.worker.kept_output_max,
@@ -98,6 +103,7 @@ impl Worker {
             attempts: BTreeMap::new(),
             by_process: BTreeMap::new(),
             by_pipe: BTreeMap::new(),
+            background: BackgroundPipes::default(),
             requested: BTreeMap::new(),
             given_up: BTreeSet::new(),
             confined: BTreeSet::new(),
@@ -201,8 +207,11 @@ impl Worker {
 
     /// If `conn` is a program's pipe, consumes its input and returns `true`.
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>) -> bool {
-        let Some(id) = self.by_pipe.get(&conn) else { return false };
-        if let Some(attempt) = self.attempts.get_mut(id) {
+        let id = self.by_pipe.get(&conn);
+        if id.is_none() && !self.background.contains(conn) {
+            return false;
+        }
+        if let Some(attempt) = id.and_then(|id| self.attempts.get_mut(id)) {
             attempt.on_bytes(conn, input.bytes());
         }
         input.consume(input.bytes().len());
@@ -211,7 +220,7 @@ impl Worker {
 
     /// Handles a closed connection. Returns whether it was a program's pipe.
     pub(crate) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason) -> bool {
-        let Some(id) = self.by_pipe.remove(&conn) else { return false };
+        let Some(id) = self.by_pipe.remove(&conn) else { return self.background.remove(conn) };
         if let Some(attempt) = self.attempts.get_mut(&id) {
             attempt.on_close(conn, reason);
         }
@@ -285,7 +294,7 @@ impl Worker {
         let ((id, attempt), worker, now) = (key, self.me, cx.now());
         for conn in run.try_finish(now) {
             self.by_pipe.remove(&conn);
-            cx.abort(conn);
+            if run.leaves_processes { self.background.add(conn, cx) } else { cx.abort(conn) }
         }
         let is_own = is_assigned(store, key, worker, self.boot_id);
         let has_kept_all = run.keep_output(|streams| workspaces.keep_output(key, streams), cx);
@@ -355,7 +364,8 @@ impl Worker {
             cx.abort(*conn);
         }
         let (started, fenced) = (self.started, self.fenced);
-        *self = Self { started, fenced, ..Self::new(self.me, boot_id, config) };
+        let background = core::mem::take(&mut self.background);
+        *self = Self { started, fenced, background, ..Self::new(self.me, boot_id, config) };
     }
 }
 

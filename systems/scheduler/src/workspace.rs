@@ -52,6 +52,12 @@ impl Workspaces {
         self.all.is_empty()
     }
 
+    /// Whether a job receives files or declares outputs.
+    pub(crate) fn has_files(job: &Job, store: &JobStore) -> bool {
+        let options = job.spec.options();
+        !options.outputs.is_empty() || !sources::of(job, &options, store).is_empty()
+    }
+
     /// Creates a workspace for a job's latest attempt, if the job needs a workspace. Returns whether the attempt may be launched.
     pub(crate) fn prepare(&mut self, job: &Job, store: &JobStore) -> bool {
         if let Some(workspace) = self.all.get(&(job.id, job.attempt)) {
@@ -69,7 +75,7 @@ impl Workspaces {
         false
     }
 
-    /// Makes a command run in the attempt's workspace. Fails if the workspace could not be prepared.
+    /// Makes a command run in the attempt's workspace, unless it has a working directory. Fails if the workspace could not be prepared.
     pub(crate) fn adapt(&self, id: AttemptId, command: &mut Command) -> Result<(), String> {
         let Some(Workspace { phase, path, owner, .. }) = self.all.get(&id) else { return Ok(()) };
         if let Phase::Ended(Some(why)) = phase {

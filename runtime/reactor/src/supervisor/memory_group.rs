@@ -8,6 +8,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 /// A cgroup directory in which this process may create groups with memory limits.
 #[derive(Debug)]
@@ -86,7 +87,13 @@ impl MemoryGroup {
 
 impl Drop for MemoryGroup {
     fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.folder);
+        /// The groups in which descendants of a child are still running. Each later drop tries again to remove them.
+        static BUSY: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+        let mut busy = BUSY.lock().unwrap_or_else(PoisonError::into_inner);
+        busy.push(std::mem::take(&mut self.folder));
+        busy.retain(|folder| {
+            fs::remove_dir(folder).is_err_and(|why| why.kind() == io::ErrorKind::ResourceBusy)
+        });
     }
 }
 

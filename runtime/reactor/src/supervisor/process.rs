@@ -49,6 +49,8 @@ struct Supervisor {
     /// The time of the next check of the children's memory.
     next_watch: Instant,
     processes: ProcessTable,
+    /// Whether a child may have left descendants that must outlive the supervisor.
+    spares_orphans: bool,
 }
 
 struct Client {
@@ -108,8 +110,17 @@ pub(super) fn run(sockets: Vec<OwnedFd>, defaults: ChildDefaults, cleanup: Optio
         let (children, pids) = (BTreeMap::new(), BTreeMap::new());
         let (buffer, next_watch) = (vec![0; MESSAGE_MAX], Instant::now());
         let processes = ProcessTable::default();
-        let mut supervisor =
-            Supervisor { clients, children, pids, defaults, child_signals, buffer, next_watch, processes };
+        let mut supervisor = Supervisor {
+            clients,
+            children,
+            pids,
+            defaults,
+            child_signals,
+            buffer,
+            next_watch,
+            processes,
+            spares_orphans: false,
+        };
         supervisor.serve()?;
         supervisor.end()?;
         cleanup.map_or(Ok(()), |cleanup| supervisor.clean_up(&cleanup))
@@ -312,6 +323,7 @@ impl Supervisor {
         };
         match started {
             Ok(started) => {
+                self.spares_orphans |= command.sandbox.leaves_descendants;
                 let spawn::Child { program, memory, folder, .. } = started;
                 let owned = OwnedChild {
                     child,
@@ -453,7 +465,7 @@ impl Supervisor {
     }
 
     /// Kills all descendants. Each round kills the direct children. Their own children are then reparented to this
-    /// process, and are killed in the next round.
+    /// process, and are killed in the next round. If orphans are spared, each watcher kills its own tree instead.
     fn end(&mut self) -> io::Result<()> {
         let began = Instant::now();
         // Remove the directories in this process, because a process forked for that purpose would be killed along with
@@ -464,11 +476,13 @@ impl Supervisor {
         }
         while began.elapsed() < ENDING_MAX {
             self.reap();
-            if has_no_child() {
+            if has_no_child() || (self.spares_orphans && self.children.is_empty()) {
                 folders.iter().for_each(|folder| remove_now(folder));
                 return Ok(());
             }
-            kill_children();
+            if !self.spares_orphans {
+                kill_children();
+            }
             self.poll(RETRY_MS, false)?;
             self.drain_child_signals();
         }

@@ -3,7 +3,7 @@
 //! The supervisor forks a watcher process, and the watcher starts the child's program. In this file, "the program"
 //! always means the child's program, not the server. The watcher is a subreaper, so it inherits orphans even if they
 //! have started their own session. No descendant can leave the tree, and the watcher kills them all when the program
-//! exits or the supervisor requests it.
+//! exits or the supervisor requests it. With `Sandbox::leaves_descendants`, they are spared if the program exits by itself.
 
 use super::descriptors;
 use super::exec::Exec;
@@ -51,6 +51,7 @@ pub(super) fn terminate(watcher: libc::pid_t) {
 pub(super) unsafe fn become_watcher(
     supervisor: libc::pid_t,
     program: &Exec,
+    leaves_rest: bool,
     before: impl Fn(libc::pid_t) -> io::Result<()>,
     mut pipe: &PipeWriter,
 ) -> io::Result<()> {
@@ -61,7 +62,7 @@ pub(super) unsafe fn become_watcher(
         program.start(&|| check(libc::setpgid(0, 0)).and_then(|_| before(watcher)))?
     };
     pipe.write_all(&program.to_ne_bytes())?;
-    watch(supervisor, program)
+    watch(supervisor, program, leaves_rest)
 }
 
 /// Reads the program's PID from the watcher's pipe.
@@ -71,7 +72,7 @@ pub(super) fn program_id(mut pipe: PipeReader) -> io::Result<libc::pid_t> {
     Ok(libc::pid_t::from_ne_bytes(id))
 }
 
-fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
+fn watch(supervisor: libc::pid_t, program: libc::pid_t, leaves_rest: bool) -> ! {
     // SAFETY: plain system calls. The watcher closes all its descriptors. The standard streams belong to the program.
     // The pipe that would report a failed spawn must be closed too, because the supervisor is waiting for EOF on it.
     let parent = unsafe {
@@ -79,7 +80,8 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
         libc::prctl(libc::PR_SET_PDEATHSIG, END);
         libc::getppid()
     };
-    let end = if parent == supervisor { wait_for(program) } else { ChildEvent::Killed(libc::SIGKILL) };
+    let end =
+        if parent == supervisor { wait_for(program, leaves_rest) } else { ChildEvent::Killed(libc::SIGKILL) };
     if !adopts_orphans() {
         // The descendants in other groups can be found only while their parents live.
         kill_children();
@@ -92,8 +94,9 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
     exit_like(&end)
 }
 
-/// Waits until the program has ended, and then gives the other descendants time to exit. Returns how the program ended.
-fn wait_for(program: libc::pid_t) -> ChildEvent {
+/// Waits until the program has ended, and then gives the other descendants time to exit. Returns how the program ended, unless
+/// the watcher leaves the descendants running. In that case it exits at once.
+fn wait_for(program: libc::pid_t, leaves_rest: bool) -> ChildEvent {
     let mut is_terminating = false;
     let end = loop {
         match next_exited() {
@@ -115,6 +118,9 @@ fn wait_for(program: libc::pid_t) -> ChildEvent {
         while !is_tree_gone(program) && next_exit_or_signal(None) != END {}
     } else if matches!(end, ChildEvent::Exited(_)) {
         wait_for_rest(program);
+        if leaves_rest {
+            exit_like(&end);
+        }
     }
     end
 }

@@ -217,6 +217,10 @@ fn prepare(
         .working_directory
         .as_deref()
         .or(user.filter(|_| !has_tree).and(command.dir.as_deref()));
+    // System accounts often have no home. Only root could do harm in `/`.
+    let is_homeless = |account: &Account| account.user != 0 && !Path::new(&account.home).is_dir();
+    let has_no_home = command.variable("HOME").is_none() && place.account.as_ref().is_some_and(is_homeless);
+    let directory = directory.map(|path| if path == "~" && has_no_home { "/" } else { path });
     let directory = directory.map(|path| expand(path, &prepared)).transpose()?;
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
@@ -249,9 +253,14 @@ fn prepare(
         return Ok((prepared, None));
     }
     let (program, (reader, writer)) = (Exec::of(&prepared)?, io::pipe()?);
+    let leaves_rest = command.sandbox.leaves_descendants;
     // SAFETY: as above. The forked process is single-threaded, and has all signals blocked because it inherits the
     // supervisor's mask. `begin` resets all handlers before it unblocks signals.
-    unsafe { prepared.pre_exec(move || process_tree::become_watcher(supervisor, &program, &begin, &writer)) };
+    unsafe {
+        prepared.pre_exec(move || {
+            process_tree::become_watcher(supervisor, &program, leaves_rest, &begin, &writer)
+        })
+    };
     Ok((prepared, Some(reader)))
 }
 

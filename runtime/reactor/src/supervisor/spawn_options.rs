@@ -11,6 +11,7 @@ const EXTENSION: &str = "==extension";
 const GROUP_STOP: &str = "==group-stop";
 const HIDDEN: &str = "==hidden";
 const LEASE: &str = "==lease";
+const LEAVES_DESCENDANTS: &str = "==leaves-descendants";
 const OUTPUT: &str = "==output";
 const PREPARED: &str = "==prepared";
 const USER: &str = "==user";
@@ -51,6 +52,9 @@ pub(super) fn pack(command: &Command) -> Command {
         add(LEASE, &grace.as_millis().to_string());
         add(EXTENSION, &extension.as_millis().to_string());
     }
+    if command.sandbox.leaves_descendants {
+        add(LEAVES_DESCENDANTS, "");
+    }
     if command.stops_group {
         add(GROUP_STOP, "");
     }
@@ -78,6 +82,7 @@ pub(super) fn unpack(mut command: Command) -> Option<Command> {
             DISCARD => command.sandbox.directory = PrivateDirectory::Discard,
             LEASE => command.lease = Some(ChildLease { grace: millis(&value)?, extension: Duration::ZERO }),
             EXTENSION => command.lease.as_mut()?.extension = millis(&value)?,
+            LEAVES_DESCENDANTS => command.sandbox.leaves_descendants = true,
             GROUP_STOP => command.stops_group = true,
             USER => command.user = Some(RunAs { name: value, output: None }),
             OUTPUT => command.user.as_mut()?.output = Some(value),
@@ -135,6 +140,7 @@ mod tests {
                     files,
                     working_directory: Some("~/work".into()),
                     hidden: vec!["/a".into(), "/b".into()],
+                    leaves_descendants: true,
                 },
                 ..Command::default()
             };

@@ -34,8 +34,11 @@ pub(super) struct Cron {
     /// Print the output of the jobs without their names
     #[arg(long, env = "RINGWISE_PASSTHROUGH_LOGS")]
     passthrough_logs: bool,
-    /// After SIGTERM, let running jobs finish within --drain-timeout, instead of forwarding the signal at once
-    #[arg(long, env = "RINGWISE_FINISH_JOBS")]
+    /// Forward SIGTERM to the running jobs at once, instead of letting them finish within --drain-timeout
+    #[arg(long, env = "RINGWISE_SIGNAL_JOBS")]
+    signal_jobs: bool,
+    /// Let running jobs finish after SIGTERM. This is the default
+    #[arg(long, env = "RINGWISE_FINISH_JOBS", conflicts_with = "signal_jobs")]
     finish_jobs: bool,
     #[command(flatten)]
     serve: Serve,
@@ -71,7 +74,7 @@ pub(super) fn run(args: Cron) -> Result<(), ExitError> {
         Format::Text => LineStyle::Named,
         Format::Json => LineStyle::Json,
     };
-    let at_shutdown = if args.finish_jobs { AtShutdown::Wait } else { AtShutdown::Terminate };
+    let at_shutdown = if args.signal_jobs { AtShutdown::Terminate } else { AtShutdown::Wait };
     let mut options = single::node_options(serve)?;
     let foreground =
         Foreground { is_loaded: || IS_LOADED.load(SeqCst), problem: FollowedCrontab::problem, style };

@@ -61,7 +61,7 @@ pub(super) const HELP: Help = Help {
         },
         Page {
             commands: "cron",
-            common: "test overlapping passthrough-logs finish-jobs drain-timeout port listen data config",
+            common: "test overlapping passthrough-logs signal-jobs drain-timeout port listen data config",
             headings: &[JOBS, NOTIFICATIONS, STORAGE, LINKS, TESTING],
         },
         Page {
@@ -84,7 +84,7 @@ pub(super) const HELP: Help = Help {
             commands: "submit",
             common: "wait name timeout retries cpu memory-mb env after server auth-file",
             headings: &[
-                ("Program", "interpreter directory stdin secret"),
+                ("Program", "interpreter directory private-directory stdin secret"),
                 ("Files", "input output keep-output"),
                 ("Scheduling", "array after-any label soft-limits key"),
                 ("Failures", "retry-delay at-most-once grace notify"),

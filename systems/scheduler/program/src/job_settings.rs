@@ -17,8 +17,8 @@ pub(super) struct JobSettings {
     #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
     /// How long a worker's jobs keep running without contact to a leader, from 1s to 1d. After this time, the worker stops its jobs and
-    /// is considered lost, and the cluster starts those jobs again. A job that could run nowhere else is never stopped [default: 5m for the
-    /// jobs of job files, and 1s for others]
+    /// is considered lost, and the cluster starts those jobs again. A job that could run nowhere else is never stopped [default: 5m,
+    /// but 1s for jobs that are submitted to `scheduler up`]
     #[arg(long, env = "RINGWISE_WORKER_TIMEOUT", value_name = "TIME", value_parser = worker_timeout)]
     worker_timeout: Option<Duration>,
     /// PEM file or directory with the authorities to trust for https webhooks [default: those of the operating system]
@@ -60,15 +60,19 @@ fn worker_timeout(text: &str) -> Result<Duration, String> {
 
 impl JobSettings {
     /// Returns the default configuration with these options. `is_isolated` means that jobs come from people who must not have the node's
-    /// permissions.
-    pub(super) fn worker_config(&self, is_isolated: bool) -> WorkerConfig {
+    /// permissions. With `is_demo`, submitted jobs fail over at once, so that the effect of `/stop` can be watched.
+    pub(super) fn worker_config(&self, is_isolated: bool, is_demo: bool) -> WorkerConfig {
         let host =
             fs::read_to_string("/proc/sys/kernel/hostname").map(|name| ("host".into(), name.trim().into()));
         let defaults = WorkerConfig::default();
         WorkerConfig {
             labels: host.into_iter().chain(self.label.iter().cloned()).collect(),
             keeps_host_names: self.label.iter().all(|(name, _)| name != "host"),
-            timeout: self.worker_timeout.unwrap_or(defaults.timeout),
+            timeout: self.worker_timeout.unwrap_or(if is_demo {
+                defaults.timeout
+            } else {
+                defaults.scheduled_timeout
+            }),
             scheduled_timeout: self.worker_timeout.unwrap_or(defaults.scheduled_timeout),
             allowed_users: is_isolated.then(|| self.job_user.clone()),
             kept_output_max: self.kept_output_max,

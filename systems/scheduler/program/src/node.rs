@@ -1,5 +1,6 @@
 //! `scheduler node` and `scheduler log`: the options and startup of one node.
 
+mod account;
 mod config;
 pub(super) mod isolation;
 mod join;
@@ -243,8 +244,9 @@ pub(super) fn run_with(
     if let Some(path) = &args.page_socket {
         addresses.reserve_unix(path, Some(0o600), http)?;
     }
-    let worker = WorkerConfig { job_users, ..config::worker(args, folder.path())? };
+    let mut worker = WorkerConfig { job_users, ..config::worker(args, folder.path())? };
     let has_free_jobs = kind == NodeKind::Server && worker.allowed_users.is_none();
+    worker.account = has_free_jobs.then(|| account::of_node(args));
     let launcher = has_free_jobs
         .then(|| crate::cron::find_or_start_launcher(locked_memory, args.foreground.is_some()))
         .transpose()?;

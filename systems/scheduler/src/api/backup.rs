@@ -2,10 +2,11 @@
 
 use super::routes::{Answer, Call, TopicRoute};
 use crate::cipher;
+use crate::job::{Restriction, add_earlier_defaults};
 use crate::node::Node;
 use crate::state_machine::records::Record;
 use crate::state_machine::secrets::Secret;
-use crate::state_machine::{Operation, Reply};
+use crate::state_machine::{DefinitionFile, Operation, Reply};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -16,8 +17,8 @@ pub(super) const ROUTES: &[TopicRoute] = &[
     TopicRoute::new(Method::Put, "/api/v1/backup", import).body_max(16 << 20).unlimited(),
 ];
 
-/// The version of the exported JSON.
-const FORMAT: u32 = 1;
+/// The version of the exported JSON. In version 1, the jobs have the defaults of release 0.1.6.
+const FORMAT: u32 = 2;
 
 fn export(_: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let store = node.store();
@@ -30,7 +31,7 @@ fn export(_: &Call, node: &mut Node) -> Result<Answer, Reply> {
         sets.filter_map(|set| Some((set.to_string(), store.topics.files.manifest(set)?.clone()))).collect();
     let (secrets, records) = (store.topics.secrets.clone(), store.topics.records.clone());
     Ok(Answer::compute(move || {
-        let definitions = files.iter().map(|(name, file)| (name.clone(), file.contents.to_source()));
+        let definitions = files.iter().map(|(name, file)| (name.clone(), with_stored_limits(&file.contents)));
         Ok(Answer::ok(json!({
             "format": FORMAT,
             "definitions": definitions.collect::<Value>(),
@@ -40,6 +41,17 @@ fn export(_: &Call, node: &mut Node) -> Result<Answer, Reply> {
             "history": records.all().collect::<Vec<_>>(),
         })))
     }))
+}
+
+/// Returns a file as the API accepts it. A job that an earlier release has stored names the limits that it got by default.
+fn with_stored_limits(file: &DefinitionFile) -> Value {
+    let mut source = file.to_source();
+    for (name, job) in &file.jobs {
+        if Restriction::ALL.into_iter().all(|each| job.spec.has(each)) {
+            add_earlier_defaults(&mut source["jobs"][name]);
+        }
+    }
+    source
 }
 
 #[derive(Deserialize, Default)]

@@ -2,9 +2,9 @@
 
 use super::routes::{Answer, Call, TopicRoute};
 use crate::node::Node;
-use crate::schedule::{Occurrence, Timetable};
+use crate::schedule::{Occurrence, OverlapPolicy, Timetable};
 use crate::state_machine::{
-    DefinitionChange, DefinitionFile, JobStore, Operation, Reply, RunState, Schedule,
+    DefinitionChange, DefinitionFile, JobStore, Operation, Reply, Run, RunState, Schedule,
 };
 use serde_json::{Value, json};
 
@@ -137,7 +137,34 @@ fn run_schedule(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let schedule = named_schedule(call, node.store())?;
     let at_ms = node.cluster_time_ms(call.now);
     let now = Occurrence { at_ms, time: timetable(schedule, node.store())?.format(at_ms) };
-    Ok(propose(DefinitionChange::RunSchedule { key, id: schedule.id.to_string(), now }))
+    let store = node.store();
+    refuse_overlap(store, &key, [schedule])?;
+    let replaces = store.definitions().spec_of(schedule).overlap == OverlapPolicy::Replace
+        && store.run(Run::id_of(&key)).is_none();
+    let cancellations = store.active_runs(schedule).filter(|_| replaces).map(Operation::CancelRun);
+    let start =
+        Operation::Definitions(DefinitionChange::RunSchedule { key, id: schedule.id.to_string(), now });
+    Ok(Answer::Propose(cancellations.chain([start]).collect()))
+}
+
+/// Refuses a new manual run while one of these schedules would skip an occurrence. With the other policies, or if two requests race, the
+/// leader makes the run wait.
+fn refuse_overlap<'a>(
+    store: &JobStore,
+    key: &str,
+    schedules: impl IntoIterator<Item = &'a Schedule>,
+) -> Result<(), Reply> {
+    let mut skipping =
+        schedules.into_iter().filter(|each| store.definitions().spec_of(each).overlap == OverlapPolicy::Skip);
+    match skipping.find_map(|each| Some((&each.id, store.active_runs(each).next()?))) {
+        Some((name, run)) if store.run(Run::id_of(key)).is_none() => Err(Reply::error(
+            409,
+            format!(
+                "the run {run} of {name} has not ended, and the schedule has overlap = \"skip\"; wait for that run, or cancel it"
+            ),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Starts a run. The name is looked up first as a schedule, then as a job, and then as a file of definitions.
@@ -160,6 +187,7 @@ fn run(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         }
     };
     let key = call.key.clone().unwrap_or_else(|| node.new_key());
+    refuse_overlap(node.store(), &key, node.store().definitions().schedules_of(&file, job.as_deref()))?;
     Ok(propose(DefinitionChange::RunJobs { key, file, job }))
 }
 

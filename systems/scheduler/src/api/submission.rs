@@ -51,6 +51,7 @@ const FIELDS: &[(&str, Kind)] = &[
     ("secrets", Kind::Texts),
     ("labels", Kind::Labels),
     ("directory", Kind::Text),
+    ("private_directory", Kind::Flag),
     ("grace_s", Kind::Seconds),
     ("soft_limits", Kind::Flag),
     ("notify", Kind::Text),
@@ -109,6 +110,7 @@ pub(super) fn parse(json: &[u8]) -> Result<JobSpec, String> {
     let typed = JobOptions::deserialize(&fields).map_err(|error| error.to_string())?;
     typed.validate()?;
     spec.set_options(&typed);
+    spec.record_unset(&fields);
     Ok(spec)
 }
 
@@ -246,11 +248,6 @@ mod tests {
         let option = |name| spec.option(name);
         assert_eq!((option("name"), option("retries")), (Some("nightly"), Some("3")));
         assert_eq!((option("retry_delay_ms"), option("A")), (Some("500"), None));
-        let plain = parse(br#"{"program":"x","retries":0}"#).expect("the job should be valid");
-        assert_eq!(
-            Ok(plain),
-            JobSpec::parse(br#"{"program":"x"}"#),
-            "a job without options should be stored unchanged"
-        );
+        assert_eq!(parse(br#"{"program":"x","retries":0}"#), parse(br#"{"program":"x"}"#));
     }
 }

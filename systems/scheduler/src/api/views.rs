@@ -1,7 +1,7 @@
 //! Jobs and nodes as JSON.
 
 use crate::job::secrets::SEALED;
-use crate::job::{Job, JobEvent, JobResult};
+use crate::job::{Job, JobEvent, JobResult, Restriction};
 use crate::members::member::{Members, NodeKind};
 use crate::node::{MemberStatus, Node, WaitingReasons};
 use data_encoding::BASE64;
@@ -77,9 +77,10 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "program": spec.program,
         "interpreter": spec.interpreter.join(" "),
         "args": spec.args,
-        "timeout_s": spec.timeout_ms as f64 / 1000.0,
-        "cpu": spec.cpu_milli as f64 / 1000.0,
-        "memory_mb": spec.memory_mb,
+        "timeout_s": spec.time_limit().map(|limit| limit.as_secs_f64()),
+        "cpu": spec.has(Restriction::Cpu).then_some(spec.cpu_milli as f64 / 1000.0),
+        "memory_mb": spec.has(Restriction::Memory).then_some(spec.memory_mb),
+        "private_directory": spec.has(Restriction::PrivateDirectory),
         "at_most_once": spec.at_most_once,
         "retries": number("retries").unwrap_or(0),
         "retry_delay_s": number("retry_delay_ms").map(|delay_ms| delay_ms as f64 / 1000.0),

@@ -6,7 +6,7 @@
 //! the program through a shell that writes the file would not work, because a shell drops environment variables whose
 //! names it considers invalid, such as `db.url`.
 
-use super::JobSpec;
+use super::{JobSpec, Restriction};
 use machine::{Command, Limit, PipeKind, Sandbox};
 use std::time::Duration;
 
@@ -43,12 +43,15 @@ impl JobSpec {
             ..Sandbox::default()
         };
         let mut limits = vec![Limit::Isolated];
-        if !options.soft_limits {
+        let is_enforced = |restriction| self.has(restriction) && !options.soft_limits;
+        if is_enforced(Restriction::Memory) {
+            limits.push(Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20));
+        }
+        if is_enforced(Restriction::Cpu) && self.has(Restriction::Timeout) {
             // The CPU time limit is (time limit + grace period) * (declared CPUs, rounded up) + 1 second. A job can therefore reach this
             // limit only by using more CPUs than it declared.
             let time_ms = self.timeout_ms.saturating_add(options.grace().as_millis() as u64);
             let cpu = Duration::from_millis(time_ms.saturating_mul(self.cpu_milli.div_ceil(1000)));
-            limits.push(Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20));
             limits.push(Limit::Cpu(cpu + Duration::from_secs(1)));
         }
         let pipes = vec![PipeKind::Input, PipeKind::Output, PipeKind::Error];

@@ -19,6 +19,8 @@ pub(crate) type Labels = BTreeMap<String, String>;
 pub(crate) struct Demand {
     pub(crate) size: Size,
     pub(crate) labels: Labels,
+    /// The job of a run may borrow the CPUs that other jobs reserve by default.
+    pub(crate) is_of_run: bool,
 }
 
 /// Parses `NAME=VALUE`. A name alone has the value `true`.

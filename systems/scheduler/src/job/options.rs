@@ -134,7 +134,7 @@ impl JobSpec {
     }
 
     pub(crate) fn demand(&self) -> Demand {
-        Demand { size: self.size(), labels: self.options().labels }
+        Demand { size: self.size(), labels: self.options().labels, is_of_run: self.is_of_run() }
     }
 
     /// Replaces the job's options. Options with their default value are not stored. If they were, a release that adds an option would

@@ -47,6 +47,11 @@ impl JobSpec {
         self.option(ELEMENT_OF).is_some()
     }
 
+    /// Whether the job belongs to a run. The elements of an array do not.
+    pub(crate) fn is_of_run(&self) -> bool {
+        self.option(RUN).is_some()
+    }
+
     pub(crate) fn set_run(&mut self, run: JobId) {
         self.set_option(RUN, run.to_string());
     }

@@ -3,6 +3,7 @@
 //! A specification arrives as untrusted JSON and is then replicated, stored and sent to a worker. It is validated once, here, and every
 //! field has a size limit.
 
+use super::defaults;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub struct JobSpec {
     /// Environment variables in addition to PATH, HOME, LANG, JOB_ID and ATTEMPT. This list also stores the values that
     /// [`option`](Self::option) reads.
     pub env: Vec<(String, String)>,
-    /// The job's time limit, in milliseconds.
+    /// The job's time limit, in milliseconds. This field and the next two apply only if the job has set them; see `job/defaults.rs`.
     pub timeout_ms: u64,
     /// The declared CPU requirement, in thousandths of a CPU.
     pub cpu_milli: u64,
@@ -57,7 +58,7 @@ pub(crate) struct Size {
 
 impl Size {
     /// The size that the import of a crontab gives to each job.
-    const IMPORTED: Self = Self { cpu_milli: 100, memory_mb: 64 };
+    pub(super) const IMPORTED: Self = Self { cpu_milli: 100, memory_mb: 64 };
 
     pub(crate) fn is_zero(self) -> bool {
         self == Self::default()
@@ -90,9 +91,9 @@ impl Default for JobJson {
             args: Vec::new(),
             stdin: String::new(),
             env: BTreeMap::new(),
-            timeout_s: 60.0,
-            cpu: 1.0,
-            memory_mb: 128.0,
+            timeout_s: TIMEOUT_MAX.as_secs_f64(),
+            cpu: defaults::CPU,
+            memory_mb: defaults::EARLIER_MEMORY_MB,
             at_most_once: false,
         }
     }
@@ -124,22 +125,13 @@ impl JobSpec {
         self.env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Returns the resources that the job reserves. As under cron, an imported job reserves none, unless its owner has raised its size.
-    pub(crate) fn size(&self) -> Size {
-        let size = Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb };
-        let is_free = size.fits_in(Size::IMPORTED) && self.is_imported() && !self.is_element();
-        if is_free { Size::default() } else { size }
-    }
-
     /// Whether `again` is a resubmission of this job. The first release ignored `#!` lines, so a job that it stored has the default
     /// interpreter even if the program has such a line. That job still matches a resubmission whose interpreter comes from the `#!` line.
     pub(crate) fn is_same(&self, again: &Self) -> bool {
-        let is_line_unread = || {
-            self.interpreter == [INTERPRETER]
-                && first_line(&self.program).as_ref() == Some(&again.interpreter)
-        };
-        self == again
-            || (is_line_unread() && *self == Self { interpreter: self.interpreter.clone(), ..again.clone() })
+        let is_line_unread = self.interpreter == [INTERPRETER]
+            && first_line(&self.program).as_ref() == Some(&again.interpreter);
+        let interpreter = if is_line_unread { &self.interpreter } else { &again.interpreter };
+        self == again || self.is_earlier_form_of(&Self { interpreter: interpreter.clone(), ..again.clone() })
     }
 
     fn validate(job: JobJson) -> Result<Self, String> {
@@ -217,7 +209,6 @@ mod tests {
     fn missing_fields_have_defaults() {
         let spec = spec(r#"{"program":"print(1)"}"#);
         assert_eq!(spec.interpreter, ["python3"]);
-        assert_eq!((spec.timeout_ms, spec.cpu_milli, spec.memory_mb), (60_000, 1000, 128));
         assert!(!spec.at_most_once && spec.args.is_empty() && spec.stdin.is_empty() && spec.env.is_empty());
     }
 

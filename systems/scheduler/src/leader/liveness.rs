@@ -27,8 +27,7 @@ impl Leader {
         for (number, worker) in self.workers.iter_mut().filter(|(_, worker)| !worker.is_reported_dead) {
             let boot_id = worker.heartbeat.boot_id;
             worker.is_reported_dead = self.exited.get(number).is_some_and(|(known, _)| *known == boot_id)
-                || now.since(worker.heartbeat_at)
-                    >= store.topics.workers.timeout(*number).lost_after(Duration::ZERO);
+                || now.since(worker.heartbeat_at) >= LEASE;
             if worker.is_reported_dead
                 && *number != self.me
                 && store.stopping_position(*number, boot_id).is_none()
@@ -129,7 +128,7 @@ impl Leader {
 fn timeout(job: &Job, worker: u16, store: &JobStore) -> WorkerTimeout {
     let members = &store.topics.members;
     let is_removed = members.version > 0 && members.get(worker).is_none();
-    if is_removed { store.topics.workers.timeout(worker) } else { store.timeout_of(job) }
+    if is_removed { WorkerTimeout::MIN } else { store.timeout_of(job) }
 }
 
 /// Returns the name of a job's run. If a schedule started the run, this is the schedule's full name (`FILE:SCHEDULE`).

@@ -25,17 +25,26 @@ pub(crate) struct Candidate {
     pub(crate) assigned_cpu_milli: u64,
     /// The total memory that the worker's jobs declare, in MiB.
     pub(crate) assigned_memory_mb: u64,
+    /// The number of the worker's jobs that reserve no CPU. Each counts as one CPU in the score, so that a burst of them is spread too.
+    unreserved_jobs: u64,
 }
 
 impl Candidate {
+    /// Returns a worker without jobs.
+    pub(crate) const fn new(worker: u16, resources: Resources) -> Self {
+        Self { worker, resources, assigned_cpu_milli: 0, assigned_memory_mb: 0, unreserved_jobs: 0 }
+    }
+
     pub(crate) fn add(&mut self, size: Size) {
         self.assigned_cpu_milli += size.cpu_milli;
         self.assigned_memory_mb += size.memory_mb;
+        self.unreserved_jobs += u64::from(size.cpu_milli == 0);
     }
 
     fn free_cpu_milli(&self) -> u64 {
         let used = self.resources.cpu_milli * self.resources.cpu_used / 1000;
-        self.resources.cpu_milli.saturating_sub(self.assigned_cpu_milli.max(used))
+        let expected = self.assigned_cpu_milli + 1000 * self.unreserved_jobs;
+        self.resources.cpu_milli.saturating_sub(expected.max(used))
     }
 
     fn free_memory_mb(&self) -> u64 {
@@ -46,9 +55,8 @@ impl Candidate {
     /// Whether the worker has room for a job of this size. Only declared resources count here. The machine's actual
     /// load fluctuates, so it only lowers the score.
     pub(super) fn has_room_for(&self, size: Size) -> bool {
-        size.is_zero()
-            || (self.assigned_cpu_milli + size.cpu_milli <= self.resources.cpu_milli
-                && self.assigned_memory_mb + size.memory_mb <= self.resources.memory_mb)
+        size.cpu_milli <= self.resources.cpu_milli.saturating_sub(self.assigned_cpu_milli)
+            && size.memory_mb <= self.resources.memory_mb.saturating_sub(self.assigned_memory_mb)
     }
 
     /// Whether the worker could take a job of this size if it were idle.
@@ -61,10 +69,9 @@ impl Candidate {
         self.is_large_enough_for(demand.size) && profiles.has_labels(self.worker, &demand.labels)
     }
 
-    /// Whether the worker's CPU or memory is fully assigned.
+    /// Whether the worker's CPUs are fully assigned.
     pub(super) fn is_full(&self) -> bool {
         self.assigned_cpu_milli >= self.resources.cpu_milli
-            || self.assigned_memory_mb >= self.resources.memory_mb
     }
 
     /// Returns how idle the worker is, from 0 to 1000.
@@ -141,7 +148,8 @@ pub(crate) fn choose(spec: &JobSpec, workers: &[Candidate], rng: &mut Rng) -> Op
 
 /// Explains to the submitter why a job is waiting and what would help. `ahead` is the number of jobs queued before it.
 pub(crate) fn waiting_reason(spec: &JobSpec, workers: &[Candidate], ahead: usize) -> String {
-    let (cpus, memory_mb) = (spec.cpu_milli as f64 / 1000.0, spec.memory_mb);
+    let size = spec.size();
+    let (cpus, memory_mb) = (size.cpu_milli as f64 / 1000.0, size.memory_mb);
     let most_cpu_milli = workers.iter().map(|each| each.resources.cpu_milli).max();
     let (Some(cpu_milli), Some(largest_mb)) =
         (most_cpu_milli, workers.iter().map(|each| each.resources.memory_mb).max())
@@ -153,22 +161,22 @@ pub(crate) fn waiting_reason(spec: &JobSpec, workers: &[Candidate], ahead: usize
             "waits for a worker with {memory_mb} MiB free: the largest has {largest_mb} (--memory-mb)"
         );
     }
-    if cpu_milli < spec.cpu_milli {
+    if cpu_milli < size.cpu_milli {
         let most = cpu_milli as f64 / 1000.0;
         return format!("waits for a worker with {cpus} CPUs: the largest has {most} (--cpu)");
     }
-    let has_cpu = |each: &Candidate| each.assigned_cpu_milli + spec.cpu_milli <= each.resources.cpu_milli;
-    let has_memory = |each: &Candidate| each.assigned_memory_mb + memory_mb <= each.resources.memory_mb;
+    let has_cpu = |each: &Candidate| each.has_room_for(Size { memory_mb: 0, ..size });
+    let has_memory = |each: &Candidate| each.has_room_for(Size { cpu_milli: 0, ..size });
     let ahead = match ahead {
         0 => "it is next in the queue".to_owned(),
         1 => "1 job is ahead".to_owned(),
         count => format!("{count} jobs are ahead"),
     };
-    if workers.iter().any(|each| each.has_room_for(spec.size())) {
+    if workers.iter().any(|each| each.has_room_for(size)) {
         return format!("waits for its turn: {ahead}");
     }
     let what = match (workers.iter().any(has_cpu), workers.iter().any(has_memory)) {
-        (false, _) if spec.cpu_milli <= 1000 => "a free CPU".to_owned(),
+        (false, _) if size.cpu_milli <= 1000 => "a free CPU".to_owned(),
         (false, _) => format!("{cpus} free CPUs"),
         (true, false) => format!("{memory_mb} MiB of free memory"),
         (true, true) => format!("a worker with {cpus} CPUs and {memory_mb} MiB free at once"),
@@ -187,8 +195,7 @@ mod tests {
     }
 
     fn candidate(worker: u16, cpus: u64) -> Candidate {
-        let resources = Resources::idle(cpus * 1000, 65_536);
-        Candidate { worker, resources, assigned_cpu_milli: 0, assigned_memory_mb: 0 }
+        Candidate::new(worker, Resources::idle(cpus * 1000, 65_536))
     }
 
     fn assign_one(workers: &mut [Candidate], rng: &mut Rng) {
@@ -244,6 +251,13 @@ mod tests {
         }
         let counts: Vec<u64> = workers.iter().map(|each| each.assigned_cpu_milli / 1000).collect();
         assert!((35..=65).contains(&counts[0]) && (80..=120).contains(&counts[1]), "{counts:?}");
+    }
+
+    #[test]
+    fn jobs_that_reserve_nothing_lower_the_score() {
+        let mut worker = candidate(1, 4);
+        worker.add(Size::default());
+        assert!(worker.score() < 1000 && worker.has_room_for(worker.resources.size()));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! start. Such a job does not delay the large job (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
 
 use super::Candidate;
-use crate::job::{JobSpec, Size};
+use crate::job::{JobSpec, Size, TIMEOUT_MAX};
 use core::time::Duration;
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) const RESERVE_AFTER: Duration = Duration::from_secs(5);
 /// A job that is assigned to a worker or running on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HeldJob {
-    /// The time remaining until the job's time limit.
+    /// The time remaining until the job's time limit, or `TIMEOUT_MAX` if it has none.
     pub(super) left: Duration,
     pub(super) worker: u16,
     pub(super) size: Size,
@@ -38,10 +38,14 @@ impl Reservations {
     }
 
     /// Whether a later job may be assigned to `worker` without delaying a reservation. A hung job must wait, because the reservation may
-    /// depend on the end of its runs.
+    /// depend on the end of its runs. The job of a run does not wait behind a job without a time limit.
     pub(super) fn allow(&self, spec: &JobSpec, is_hung: bool, worker: u16) -> bool {
-        let ends_in_time = |after| !is_hung && Duration::from_millis(spec.timeout_ms) < after;
-        self.0.get(&worker).is_none_or(|after| spec.size().is_zero() || ends_in_time(*after))
+        let is_in_time = |after| {
+            !is_hung
+                && (Duration::from_millis(spec.timeout_ms) < after
+                    || (spec.is_of_run() && after >= TIMEOUT_MAX))
+        };
+        self.0.get(&worker).is_none_or(|after| spec.size().is_zero() || is_in_time(*after))
     }
 }
 
@@ -53,7 +57,8 @@ fn room_after(size: Size, mut worker: Candidate, held: &[HeldJob]) -> Duration {
         if worker.has_room_for(size) {
             break;
         }
-        worker.assigned_cpu_milli -= job.size.cpu_milli;
+        // The job's CPUs may already have been lent.
+        worker.assigned_cpu_milli = worker.assigned_cpu_milli.saturating_sub(job.size.cpu_milli);
         worker.assigned_memory_mb -= job.size.memory_mb;
         after = job.left;
     }

@@ -19,7 +19,7 @@ const ALARM_EVERY: Duration = Duration::from_millis(100);
 /// The interval between searches for hung jobs.
 const HUNG_EVERY: Duration = Duration::from_millis(500);
 
-/// At most this many slow runs, and as many hung jobs, are listed as problems.
+/// At most this many slow runs, and as many hung jobs and long jobs, are listed as problems.
 const SLOW_RUNS_MAX: usize = 20;
 
 /// A notification that is this old counts as a problem.
@@ -172,6 +172,7 @@ impl Node {
         let piled: BTreeSet<&JobId> = piles.values().flat_map(|job| &job.runs).collect();
         let slow = self.store.slow_runs().filter(|run| !piled.contains(&run.id)).take(SLOW_RUNS_MAX);
         problems.extend(slow.map(|run| format!("the run {} of {} takes too long", run.id, run.name)));
+        problems.extend(reports::long_jobs(&self.store, self.cluster_time_ms(now)).take(SLOW_RUNS_MAX));
         problems.extend(reports::interruptions(&self.store, self.cluster_time_ms(now)));
         let failures = &self.webhooks.failures;
         problems.extend(failures.values().map(|(_, why)| format!("a notification was not delivered: {why}")));

@@ -4,6 +4,7 @@ use crate::config::process::Severity;
 use crate::job::reasons::Reason;
 use crate::job::{Job, JobResult, JobState};
 use crate::state_machine::{JobStore, Notice};
+use core::time::Duration;
 
 /// The search for interrupted jobs examines this many waiting jobs, and as many of the newest.
 const EXAMINED_MAX: usize = 1000;
@@ -53,6 +54,18 @@ pub(super) fn interruptions(store: &JobStore, now_ms: u64) -> Vec<String> {
     let jobs = store.with_workers().chain(store.waiting().take(EXAMINED_MAX)).chain(finished);
     let found = jobs.filter_map(|job| Some((job, job.interruption()?))).take(INTERRUPTED_MAX);
     found.map(|(job, why)| format!("{} {}", subject(job, store), interrupted(why))).collect()
+}
+
+/// Lists the submitted jobs that have no time limit and have been running for long. The jobs of runs have alarms instead.
+pub(super) fn long_jobs(store: &JobStore, now_ms: u64) -> impl Iterator<Item = String> {
+    let submitted = store.with_workers().filter(|job| store.array_or_self(job).run().is_none());
+    submitted.filter_map(move |job| {
+        let ran = Duration::from_millis(now_ms.saturating_sub(job.started_ms()?));
+        let minutes = ran.as_secs() / 60;
+        let describe =
+            || format!("{} has been running for {minutes} minutes, and has no timeout", subject(job, store));
+        job.spec.is_long(ran).then(describe)
+    })
 }
 
 fn interrupted(why: &str) -> String {

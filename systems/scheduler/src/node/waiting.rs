@@ -72,6 +72,9 @@ impl WaitingReasons<'_> {
         exclude_leader(&mut workers, node.raft.leader()?.0);
         let hung = node.leader.as_ref().map_or(const { &HungJobs::new() }, |leader| &*leader.hung);
         let shares = self.shares.get_or_init(|| Shares::new(store, hung));
+        if shares.overlaps(job) {
+            return Some("waits for another run to end, because its schedule allows no overlap".into());
+        }
         if !workers.is_empty() && !workers.iter().any(|each| shares.allow(job, each)) {
             return Some(
                 "waits for other runs to end: it has used its share of the worker's processes, files or memory"
@@ -112,7 +115,7 @@ impl Node {
         let mut workers: Vec<Candidate> = alive
             .filter_map(|member| {
                 let (worker, resources) = (member.member.node.0, member.heartbeat?.resources);
-                Some(Candidate { worker, resources, assigned_cpu_milli: 0, assigned_memory_mb: 0 })
+                Some(Candidate::new(worker, resources))
             })
             .filter(|each| each.resources.cpu_milli > 0)
             .collect();

@@ -135,7 +135,7 @@ impl Definitions {
     }
 
     /// Returns the schedule with this full name.
-    fn schedule_spec(&self, name: &str) -> Option<&ScheduleSpec> {
+    pub(crate) fn schedule_spec(&self, name: &str) -> Option<&ScheduleSpec> {
         let (file, name) = name.split_once(':')?;
         Some(self.files.get(file)?.contents.schedules.get(name)?)
     }
@@ -150,6 +150,14 @@ impl Definitions {
     pub(crate) fn jobs_of(&self, schedule: &Schedule) -> Vec<(&String, &JobSpec)> {
         let spec = self.spec_of(schedule);
         self.files[schedule.names().0].contents.select(spec.jobs.as_deref(), spec.dependents)
+    }
+
+    /// Returns the schedules of a file that run this job, or all its schedules.
+    pub(crate) fn schedules_of(&self, file: &str, job: Option<&str>) -> impl Iterator<Item = &Schedule> {
+        let names = self.files.get(file).into_iter().flat_map(|stored| stored.contents.schedules.keys());
+        let schedules = names.filter_map(move |name| Some(&**self.schedules.get(&format!("{file}:{name}"))?));
+        schedules
+            .filter(move |each| job.is_none_or(|job| self.jobs_of(each).iter().any(|(name, _)| *name == job)))
     }
 
     fn stage(&mut self, key: String, upload: Upload) {

@@ -62,7 +62,7 @@ impl JobStore {
     ) -> Result<Reply, Reply> {
         let id = JobId::from_key(key);
         if let Some(job) = self.job(id) {
-            return match job.key == key && job.spec.without_relations() == spec {
+            return match job.key == key && job.spec.without_relations().is_same(&spec) {
                 true => Ok(Reply::submitted(ApplyResult::AlreadyDone(id))),
                 false => Err(Rejection::KeyInUse.into()),
             };

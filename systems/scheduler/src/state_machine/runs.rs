@@ -58,6 +58,15 @@ pub(crate) struct Run {
     pub(super) is_latest: bool,
 }
 
+impl Run {
+    /// Returns the ID of the run with this idempotency key.
+    pub(crate) fn id_of(key: &str) -> JobId {
+        // The idempotency keys of jobs arrive in an HTTP header, which cannot contain a line break. The line break therefore keeps the
+        // run's key distinct from every job's key.
+        JobId::from_key(&format!("run\n{key}"))
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Runs {
     by_id: BTreeMap<JobId, Arc<Run>>,
@@ -132,9 +141,7 @@ impl JobStore {
         name: &str,
         mut templates: Vec<(String, JobSpec)>,
     ) -> Result<JobId, Reply> {
-        // The idempotency keys of jobs arrive in an HTTP header, which cannot contain a line break. The line break therefore keeps the
-        // run's key distinct from every job's key.
-        let id = JobId::from_key(&format!("run\n{key}"));
+        let id = Run::id_of(key);
         if let Some(run) = self.run(id) {
             return if run.name == name { Ok(id) } else { Err(Rejection::KeyInUse.into()) };
         }

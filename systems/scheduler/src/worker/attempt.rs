@@ -14,11 +14,10 @@ use crate::state_machine::CANCELLED;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal, StopCause};
 
-/// After the process has exited, the worker checks its streams for EOF at most this many times, and then closes them.
-/// All descendants are killed with the process, so a stream stays open only if it was passed to another process or a
-/// descendant cannot be killed. The limit is a number of checks and not a duration, because time also passes while the
-/// worker is stalled and cannot read the streams.
-const STREAM_CHECKS_MAX: u32 = 50;
+/// After the process has exited, the worker checks its streams for EOF at most this many times.
+/// A stream stays open if a background process or an unrelated one has it, or if a descendant cannot be killed. The limit is
+/// a number of checks and not a duration, because time also passes while the worker is stalled and cannot read the streams.
+const STREAM_CHECKS_MAX: u32 = 20;
 /// The minimum interval between two checks.
 const STREAM_CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -105,6 +104,8 @@ pub(super) struct Attempt {
     process: Option<ChildId>,
     /// Set if the process stands in for an imported job.
     pub(super) proxy: Option<Proxy>,
+    /// Whether the program's background processes keep running after it has exited.
+    pub(super) leaves_processes: bool,
     phase: Phase,
     stdin: Option<ConnId>,
     stdout: Stream,
@@ -137,6 +138,7 @@ impl Attempt {
         Self {
             process,
             proxy: None,
+            leaves_processes: false,
             phase: Phase::Starting,
             stdin: None,
             stdout: Stream::new("standard output", mask.clone()),
@@ -311,8 +313,8 @@ impl Attempt {
         };
     }
 
-    /// Builds the result once the output is complete or `STREAM_CHECKS_MAX` checks have passed. Returns the pipes that the caller
-    /// must close.
+    /// Builds the result once the output is complete or `STREAM_CHECKS_MAX` checks have passed. Returns the pipes that are
+    /// still open.
     pub(super) fn try_finish(&mut self, now: Instant) -> Vec<ConnId> {
         let Phase::Draining { exit, signal, checks, next_check } = self.phase else { return Vec::new() };
         let is_complete = self.stdout.end.is_some() && self.stderr.end.is_some();

@@ -4,11 +4,12 @@ use super::Worker;
 use super::attempt::Attempt;
 use super::cron::Proxy;
 use super::mask::Mask;
-use crate::job::{Job, TIMEOUT_MAX};
+use crate::config::Account;
+use crate::job::{Job, Restriction, TIMEOUT_MAX};
 use crate::state_machine::JobStore;
 use crate::workspace::Workspaces;
 use core::time::Duration;
-use machine::{ChildLease, Context, RunAs};
+use machine::{ChildLease, Command, Context, RunAs};
 
 /// A proxy needs time to pass SIGTERM on before it is killed.
 const PROXY_GRACE_MIN: Duration = Duration::from_secs(2);
@@ -43,21 +44,46 @@ impl Worker {
             }
             command.user = Some(RunAs { name: user.as_str().into(), output: None });
         }
+        let is_private = job.spec.has(Restriction::PrivateDirectory)
+            || job.spec.is_element()
+            || Workspaces::has_files(job, store);
+        let account = self.account.as_ref().filter(|_| !is_private && !job.spec.is_imported());
+        if let Some(account) = account {
+            use_account(account, &mut command);
+        }
         workspaces.adapt((job.id, job.attempt), &mut command)?;
         let cron = self.cron.as_ref().filter(|_| store.has_level(2));
         let request = cron.and_then(|cron| cron.adapt(&job.spec, cron.console(job, store), &mut command));
         let process = cx.spawn(command);
         self.by_process.insert(process, (job.id, job.attempt));
-        let timeout = match Duration::from_millis(job.spec.timeout_ms) {
-            TIMEOUT_MAX if request.is_some() => Duration::MAX,
-            timeout => timeout,
-        };
+        let timeout = job
+            .spec
+            .time_limit()
+            .filter(|limit| *limit < TIMEOUT_MAX || request.is_none())
+            .unwrap_or(Duration::MAX);
         let grace = if request.is_some() { options.grace().max(PROXY_GRACE_MIN) } else { options.grace() };
         let mut attempt = Attempt::new(Some(process), timeout, grace, mask, cx.now());
+        attempt.leaves_processes = account.is_some();
         attempt.proxy = request.as_ref().map(Proxy::new);
         if store.has_level(2) && job.spec.is_imported() && !attempt.outlives_node() {
             self.confined.insert((job.id, job.attempt));
         }
         Ok(attempt.keeping_output(options.keep_output.then_some(self.kept_output_max)))
+    }
+}
+
+/// Makes a command run as under cron: in the home directory, with the machine's temporary directory, and free to leave processes behind.
+fn use_account(account: &Account, command: &mut Command) {
+    let has_own_home = command.user.is_some() || command.variable("HOME").is_some();
+    let directory = if has_own_home { "~" } else { &account.directory };
+    command.sandbox.working_directory.get_or_insert_with(|| directory.into());
+    command.sandbox.leaves_descendants = true;
+    // An empty `TMPDIR` unsets the variable.
+    let defaults = account.variables.iter().map(|(name, value)| (&**name, &**value)).chain([("TMPDIR", "")]);
+    for (name, value) in defaults {
+        let is_of_user = command.user.is_some() && matches!(name, "LOGNAME" | "USER");
+        if command.variable(name).is_none() && !is_of_user {
+            command.env.push((name.into(), value.into()));
+        }
     }
 }

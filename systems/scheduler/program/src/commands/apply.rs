@@ -2,10 +2,10 @@
 //! deletes the files that were applied.
 
 pub(super) mod conflicts;
-mod defaults;
 mod document;
 mod expand;
 mod keys;
+mod zones;
 
 use super::report::{items, print_reply, table, text, utc};
 use super::text_file::read_toml;
@@ -104,8 +104,10 @@ fn store(args: &Apply) -> Result<Value, ExitError> {
     let base = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let mut body = document.expand(&name, base).map_err(invalid)?;
     let origin = base.canonicalize().ok().filter(|_| args.file.is_file());
-    let origin = origin.as_deref().and_then(Path::to_str);
-    conflicts::check(&args.server, &name, origin.filter(|_| args.name.is_none()), &body)?;
+    let origin = origin.as_deref().map(Path::to_string_lossy);
+    let is_named = args.name.is_some() || document.top.get("name").is_some();
+    conflicts::check(&args.server, &name, origin.as_deref().filter(|_| !is_named), &body)?;
+    zones::add(&args.server, &name, &mut body)?;
     add_inputs(args, &document, base, &mut body)
         .map_err(|(status, error)| ExitError { status, ..invalid(error) })?;
     let mut request =
@@ -113,18 +115,14 @@ fn store(args: &Apply) -> Result<Value, ExitError> {
     if let Some(origin) = origin {
         request = request.query("origin", origin);
     }
-    let reply = args.server.json(request).map_err(|error| {
-        match (error.http_status, error.body["error"].as_str()) {
-            (Some(400), Some(why)) => locate(&document, &error.body["cause"])
-                .map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid),
-            (Some(503), _) => {
-                error.with_advice("\nThe file may have been stored, and it is safe to apply it again.").into()
-            }
-            _ => error.into(),
+    args.server.json(request).map_err(|error| match (error.http_status, error.body["error"].as_str()) {
+        (Some(400), Some(why)) => locate(&document, &error.body["cause"])
+            .map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid),
+        (Some(503), _) => {
+            error.with_advice("\nThe file may have been stored, and it is safe to apply it again.").into()
         }
-    })?;
-    defaults::warn(&body);
-    Ok(reply)
+        _ => error.into(),
+    })
 }
 
 fn stored_name(args: &Apply, document: &Document) -> Result<String, String> {

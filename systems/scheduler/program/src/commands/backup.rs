@@ -66,12 +66,16 @@ fn read(directory: &Path) -> Result<Value, ExitError> {
             "is damaged; if you have edited it on purpose, delete the file `checksum` beside it",
         ));
     }
-    let backup: Value = serde_json::from_str(&text).map_err(|why| refusal(&format!("is damaged: {why}")))?;
+    let mut backup: Value =
+        serde_json::from_str(&text).map_err(|why| refusal(&format!("is damaged: {why}")))?;
     if backup["format"] == 1 {
-        Ok(backup)
-    } else {
-        Err(refusal("is not a backup that this release can read"))
+        let files = backup["definitions"].as_object_mut().into_iter().flat_map(|files| files.values_mut());
+        let jobs = files.filter_map(|file| file.get_mut("jobs")?.as_object_mut());
+        jobs.flat_map(|jobs| jobs.values_mut()).for_each(scheduler::add_earlier_defaults);
+    } else if backup["format"] != 2 {
+        return Err(refusal("is not a backup that this release can read"));
     }
+    Ok(backup)
 }
 
 pub(crate) fn backup(Backup { server, directory }: &Backup) -> Result<(), ExitError> {

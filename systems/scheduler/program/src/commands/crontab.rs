@@ -13,7 +13,7 @@ use super::text_file::read_crontab;
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use convert::{Remark, Source, convert};
-use machine_zone::machine_zone;
+pub(super) use machine_zone::machine_zone;
 pub(super) use names::slug;
 use reactor::ExitError;
 use std::fs::read_to_string;
@@ -134,7 +134,7 @@ fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
     let owner = if has_user_column { "system" } else { &user };
     Ok(Source {
         name: args.name.clone().unwrap_or_else(|| stored_name(&args.file, owner, &host)),
-        path: search_path(),
+        path: search_path()?,
         host,
         timezone,
         user,
@@ -155,10 +155,12 @@ fn current_user(accounts: &[Account<'_>]) -> Option<String> {
 }
 
 /// Debian's cron ignores the `PATH` of /etc/environment. Other systems get that value, because some of them, such as Ubuntu, use it.
-fn search_path() -> String {
+fn search_path() -> Result<String, String> {
     let system = read_to_string("/etc/os-release").unwrap_or_default();
     let is_debian = system.lines().any(|line| line == "ID=debian");
-    crate::cron::machine_variables().remove("PATH").filter(|_| !is_debian).unwrap_or_else(|| PATH.into())
+    let path =
+        crate::cron::machine_variables().remove("PATH").filter(|_| !is_debian).unwrap_or_else(|| PATH.into());
+    path.into_string().map_err(|_| "the PATH in /etc/environment is not UTF-8; correct that file".into())
 }
 
 /// Returns the name under which the converted file will be applied. It is the crontab's file name (or else its owner) followed by the host

@@ -12,9 +12,14 @@ pub(super) struct RunOptions {
     /// Run the job only on a node that has this label. Repeatable
     #[arg(long, value_delimiter = ',', value_name = "NAME=VALUE")]
     label: Vec<String>,
-    /// Existing working directory on the worker, absolute or beginning with ~ [default: a temporary directory]
+    /// Existing working directory on the worker, absolute or beginning with ~ [default: the home directory, or the job's
+    /// private directory]
     #[arg(long, value_name = "DIR")]
     directory: Option<String>,
+    /// Give the job a temporary directory, which is also its TMPDIR. When the job ends, the directory is removed, and background
+    /// processes are killed. Arrays and jobs with files always have one
+    #[arg(long)]
+    private_directory: bool,
     /// Reserve --cpu and --memory-mb, but let the job use more
     #[arg(long)]
     soft_limits: bool,
@@ -39,6 +44,7 @@ impl RunOptions {
             ("grace_s", self.grace.is_some(), json!(self.grace)),
             ("labels", !self.label.is_empty(), json!(self.label)),
             ("directory", self.directory.is_some(), json!(self.directory)),
+            ("private_directory", self.private_directory, json!(true)),
             ("soft_limits", self.soft_limits, json!(true)),
             ("secrets", !self.secret.is_empty(), json!(self.secret)),
             ("notify", self.notify.is_some(), json!(self.notify)),

@@ -48,15 +48,15 @@ pub(crate) struct Submit {
     /// Environment variable for the job. Repeatable
     #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Time limit, such as 90s, 36h or 2w. A number without a unit means seconds
-    #[arg(long, default_value_t = 60.0, value_name = "TIME", value_parser = seconds)]
-    timeout: f64,
-    /// Number of CPUs that the job needs
-    #[arg(long, default_value_t = 1.0)]
-    cpu: f64,
-    /// Memory that the job needs, in MiB
-    #[arg(long, default_value_t = 128, value_name = "MIB", value_parser = cli::options::sizes::mebibytes)]
-    memory_mb: u64,
+    /// Time limit, such as 90s, 36h or 2w. A number without a unit means seconds [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    timeout: Option<f64>,
+    /// Number of CPUs that the job reserves and may use [default: it reserves one, and may use all]
+    #[arg(long)]
+    cpu: Option<f64>,
+    /// Memory that the job reserves and may use, in MiB [default: no limit]
+    #[arg(long, value_name = "MIB", value_parser = cli::options::sizes::mebibytes)]
+    memory_mb: Option<u64>,
     /// Number of retries if the job fails
     #[arg(long, default_value_t = 0, value_name = "TIMES")]
     retries: u32,
@@ -142,9 +142,6 @@ pub(crate) fn submit(options: &Submit) -> Result<(), ExitError> {
         "args": options.args,
         "stdin": options.stdin.as_deref().map(read_exact).transpose()?.unwrap_or_default(),
         "env": env,
-        "timeout_s": options.timeout,
-        "cpu": options.cpu,
-        "memory_mb": options.memory_mb,
         "at_most_once": options.at_most_once,
     });
     options.pipeline.add_to(&mut body, &options.server);
@@ -152,6 +149,9 @@ pub(crate) fn submit(options: &Submit) -> Result<(), ExitError> {
     for (field, value) in [
         ("interpreter", interpreter.map(Value::from)),
         ("name", name(options).map(Value::from)),
+        ("timeout_s", options.timeout.map(Value::from)),
+        ("cpu", options.cpu.map(Value::from)),
+        ("memory_mb", options.memory_mb.map(Value::from)),
         ("retries", (options.retries > 0).then(|| options.retries.into())),
         ("retry_delay_s", options.retry_delay.map(Value::from)),
     ] {

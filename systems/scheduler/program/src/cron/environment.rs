@@ -1,8 +1,17 @@
 //! The variables that `pam_env` gives to the jobs of cron. The files are read for each run, as under cron.
+//!
+//! PAM passes the bytes of a value on in any encoding. The files are therefore parsed as Latin-1, which has a character for each byte.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
 
-pub(crate) fn machine_variables() -> BTreeMap<String, String> {
+pub(crate) fn machine_variables() -> BTreeMap<String, OsString> {
+    let lines = |path| {
+        without_comments(
+            &std::fs::read(path).unwrap_or_default().into_iter().map(char::from).collect::<String>(),
+        )
+    };
     let mut variables = BTreeMap::new();
     for line in lines("/etc/security/pam_env.conf") {
         let Some((name, rules)) = line.split_once([' ', '\t']) else { continue };
@@ -15,13 +24,12 @@ pub(crate) fn machine_variables() -> BTreeMap<String, String> {
     for line in ["/etc/environment", "/etc/default/locale"].into_iter().flat_map(lines) {
         variables.extend(assignment(&line).map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
-    variables
+    let bytes = |value: String| OsString::from_vec(value.chars().map(|each| each as u8).collect());
+    variables.into_iter().map(|(name, value)| (name, bytes(value))).collect()
 }
 
 /// Returns the lines of one of PAM's files, without comments. As in PAM, `#` starts a comment even between quotes.
-pub(super) fn lines(path: impl AsRef<std::path::Path>) -> Vec<String> {
-    let bytes = std::fs::read(path).unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
+pub(super) fn without_comments(text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().filter_map(|line| line.split(['#', '\0']).next()).collect();
     lines.join("\n").replace("\\\n", "").lines().map(|line| line.trim_start().to_owned()).collect()
 }

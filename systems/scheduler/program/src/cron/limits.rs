@@ -1,6 +1,6 @@
 //! The resource limits and the priority that `pam_limits` gives to the jobs of cron; see limits.conf(5).
 
-use super::environment::lines;
+use super::environment::without_comments;
 use nix::unistd::{Gid, Group, User};
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
 use std::path::PathBuf;
@@ -44,7 +44,9 @@ pub(super) fn apply(user: &User) {
         .collect();
     files.push("/etc/security/limits.conf".into());
     files.sort();
-    let lines: Vec<String> = files.iter().flat_map(lines).collect();
+    // A word that is not UTF-8 matches no user and no limit.
+    let read = |path| without_comments(&String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()));
+    let lines: Vec<String> = files.iter().flat_map(read).collect();
     let mut rules = Vec::new();
     for line in &lines {
         match line.split_whitespace().collect::<Vec<_>>()[..] {

@@ -72,7 +72,7 @@ pub(super) fn api(
     Ok(config)
 }
 
-/// The jobs get their working directories in `folder`.
+/// The jobs get their private directories in `folder`.
 pub(super) fn worker(args: &NodeOptions, folder: &Path) -> Result<WorkerConfig, ExitError> {
     let work = &args.work;
     let load_sensor = machine::Command {
@@ -85,13 +85,16 @@ pub(super) fn worker(args: &NodeOptions, folder: &Path) -> Result<WorkerConfig, 
         pipes: vec![machine::PipeKind::Output],
         ..machine::Command::default()
     };
+    let is_isolated = work.auth_file.is_some() && !work.allow_unrestricted;
+    // Only `scheduler up` passes `--hide`.
+    let is_demo = !args.hide.is_empty();
     Ok(WorkerConfig {
         resources: resources(work, 1),
         slots: Some(slots::of_this_process()),
         load_sensor: Some(load_sensor),
         work_dir: folder.to_string_lossy().into(),
         replacement_options: replacement_options(args),
-        ..work.jobs.worker_config(work.auth_file.is_some() && !work.allow_unrestricted)
+        ..work.jobs.worker_config(is_isolated, is_demo)
     })
 }
 

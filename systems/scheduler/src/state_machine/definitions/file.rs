@@ -1,7 +1,7 @@
 //! A definition file, which holds the jobs and schedules that one `scheduler apply` stores. This module also compares two versions of a
 //! file.
 
-use crate::job::JobSpec;
+use crate::job::{JobSpec, Restriction};
 use crate::schedule::ScheduleSpec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ impl JobDefinition {
 pub(crate) struct DefinitionFile {
     pub(crate) jobs: BTreeMap<String, Arc<JobDefinition>>,
     pub(crate) schedules: BTreeMap<String, Arc<ScheduleSpec>>,
-    /// The directory from which the file was applied. It only serves a warning, so it needs no feature level.
+    /// The directory from which the file was applied. Only `scheduler apply` reads it, so it needs no feature level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<String>,
     /// The jobs that directly depend on each job. [`Self::extend`] maintains this field and the next one.
@@ -106,7 +106,11 @@ impl DefinitionFile {
     pub(crate) fn changes(&self, new: &Self) -> Changes {
         let mut changes = Changes::default();
         changes.compare("job", (&self.jobs, &new.jobs), |old, new| {
-            (old.spec != new.spec).then(|| changed_fields(&old.source, &new.source))
+            // A job of an earlier release has limits that its source does not name.
+            let differs = |each: &Restriction| old.spec.has(*each) != new.spec.has(*each);
+            let implied = Restriction::ALL.into_iter().filter(differs).map(|each| each.field().to_owned());
+            (old.spec != new.spec)
+                .then(|| changed_fields(&old.source, &new.source).into_iter().chain(implied).collect())
         });
         changes.compare("schedule", (&self.schedules, &new.schedules), |old, new| {
             (old != new).then(|| changed_fields(&json!(old), &json!(new)))

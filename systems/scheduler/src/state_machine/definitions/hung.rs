@@ -25,6 +25,8 @@ pub(crate) struct HungJob {
     pub(crate) unfinished: usize,
     /// Whether a schedule skips or queues its occurrences because of the job.
     pub(crate) holds_up_schedule: bool,
+    /// Whether a schedule queues them. Unlike a skipped occurrence, a queued one has no notification of its own.
+    has_queue: bool,
 }
 
 /// The hung jobs by their full names.
@@ -37,7 +39,11 @@ impl HungJob {
 
     /// Returns the runs that should be marked as slow before their deadline.
     pub(crate) fn unreported(&self, store: &JobStore) -> impl Iterator<Item = JobId> {
-        let runs = self.runs.iter().filter(|_| self.is_piling_up()).filter_map(|id| store.run(*id));
+        let runs = self
+            .runs
+            .iter()
+            .filter(|_| self.is_piling_up() || self.has_queue)
+            .filter_map(|id| store.run(*id));
         runs.filter(|run| !run.deadlines.is_slow).map(|run| run.id)
     }
 }
@@ -78,7 +84,9 @@ fn examine(store: &JobStore, name: &str, held: &[(&Job, &Run)], now_ms: u64) -> 
     let waiting = recent.iter().filter(|job| job.state == JobState::Accepted).filter_map(|job| job.run());
     let unfinished: BTreeSet<JobId> = held.iter().map(|(_, run)| run.id).chain(waiting).collect();
     let holds_up_schedule = held.iter().any(|(_, run)| holds_up_schedule(store, run));
-    (!runs.is_empty()).then_some(HungJob { runs, unfinished: unfinished.len(), holds_up_schedule })
+    let mut schedules = held.iter().filter_map(|(_, run)| store.definitions().schedules.get(&run.name));
+    let has_queue = schedules.any(|schedule| !schedule.queue.is_empty());
+    (!runs.is_empty()).then_some(HungJob { runs, unfinished: unfinished.len(), holds_up_schedule, has_queue })
 }
 
 /// Whether the run's schedule has queued or skipped an occurrence since it last started one.

@@ -220,7 +220,7 @@ impl JobStore {
         Ok(run)
     }
 
-    /// Starts a run even if the schedule is paused or has an unfinished run.
+    /// Starts a run even if the schedule is paused. The API and the leader apply the overlap policy to it.
     pub(super) fn run_schedule(&mut self, at: AppliedEntry, key: &str, id: &str, now: &Occurrence) -> Reply {
         let run = self.change_schedule(at, id, |store, schedule| {
             store.start_scheduled_run(at, key, schedule, now, BY_USER)
@@ -311,7 +311,7 @@ impl JobStore {
         Some(result)
     }
 
-    pub(super) fn active_runs(&self, schedule: &Schedule) -> impl Iterator<Item = JobId> {
+    pub(crate) fn active_runs(&self, schedule: &Schedule) -> impl Iterator<Item = JobId> {
         schedule.runs.iter().copied().filter(|run| self.is_run_active(*run))
     }
 

@@ -4,15 +4,14 @@ use super::super::crontab::slug;
 use super::super::report::{entries, items, text};
 use super::super::{Server, item_path};
 use crate::commands::RequestError;
-use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// A warning names at most this many jobs.
+/// A refusal names at most this many jobs.
 const NAMES_MAX: usize = 10;
 
-/// Checks a file before it is stored under `name`. `origin` is its directory, unless that is irrelevant.
+/// Checks a file before it is stored under `name`. `origin` is its directory, unless the user has chosen the name.
 pub(super) fn check(server: &Server, name: &str, origin: Option<&str>, new: &Value) -> Result<(), ExitError> {
     if origin.is_none() && host(new).is_none() {
         return Ok(());
@@ -21,7 +20,7 @@ pub(super) fn check(server: &Server, name: &str, origin: Option<&str>, new: &Val
     match (files.iter().find(|file| file["name"] == name), origin) {
         (None, _) => refuse_second_copy(server, &files, name, new),
         (Some(stored), Some(origin)) if stored["origin"] != origin => {
-            warn_of_removals(server, name, stored["origin"].as_str(), new)
+            refuse_removals(server, name, stored["origin"].as_str(), new)
         }
         (Some(_), _) => Ok(()),
     }
@@ -31,7 +30,8 @@ pub(crate) fn stored_files(server: &Server) -> Result<Vec<Value>, RequestError> 
     Ok(items(&server.get("/api/v1/definitions")?["definitions"]).to_vec())
 }
 
-fn warn_of_removals(
+/// Two projects often have a file with the same name, and neither must delete the jobs of the other.
+fn refuse_removals(
     server: &Server,
     name: &str,
     old_origin: Option<&str>,
@@ -50,12 +50,11 @@ fn warn_of_removals(
         removed.truncate(NAMES_MAX);
         removed.push("and more");
     }
-    let advice = "to keep both files, give each its own key \"name\", and apply them";
-    logs::say(
-        Level::Warn,
-        &format!("{name:?} {source}, and this file removes its jobs {}; {advice}", removed.join(", ")),
-    );
-    Ok(())
+    Err(ExitError::misuse(format!(
+        "the stored file {name:?} {source}, and this file would remove its jobs {}. To keep both files, give this one another name, as \
+         in name = \"blog\". To replace the stored one, set name = {name:?}, or pass --name {name}",
+        removed.join(", ")
+    )))
 }
 
 /// A renamed machine still runs the jobs for its former name, so a second import of its crontab would run every line twice.

@@ -73,6 +73,7 @@ const KEYS: &[Key] = &[
     key("secrets", Scope::Jobs, Kind::Texts),
     key("labels", Scope::Jobs, Kind::Pairs),
     key("directory", Scope::Jobs, Kind::Text),
+    key("private-directory", Scope::Jobs, Kind::Flag),
     key("inputs", Scope::Jobs, Kind::Texts),
     key("outputs", Scope::Jobs, Kind::Texts),
     key("keep-output", Scope::Jobs, Kind::Flag),

@@ -14,7 +14,7 @@ const PAST: Timestamp = Timestamp::constant(-2_208_988_800, 0);
 const FUTURE: SignedDuration = SignedDuration::from_hours(10 * 366 * 24);
 
 /// Returns `None` if no named zone has the machine's offsets.
-pub(super) fn machine_zone() -> Option<String> {
+pub(crate) fn machine_zone() -> Option<String> {
     let system = TimeZone::try_system().unwrap_or(TimeZone::UTC);
     let file = std::fs::read(LOCALTIME).ok().filter(|_| std::env::var_os("TZ").is_none());
     let zone = file.and_then(|bytes| TimeZone::tzif(LOCALTIME, &bytes).ok()).unwrap_or(system.clone());
