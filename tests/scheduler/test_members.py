@@ -1,15 +1,10 @@
-"""Tests how scheduler nodes handle a changed member list, the data of another cluster, and a replaced disk.
-
-It also checks that the commands report when a job's output is truncated.
-"""
+"""Tests how scheduler nodes handle a changed member list, the data of another cluster, and a replaced disk."""
 
 import shutil
 
-from support.timeouts import STABLE_LEASES
 from support.waiting import until
 
 from scheduler.cluster import FOUNDERS, Cluster
-from scheduler.server import Scheduler
 
 # A program exits with this status if it cannot use its data directory.
 UNREADABLE = 5
@@ -68,36 +63,3 @@ def test_data_of_another_cluster_is_refused():
         ours.kill(3)
         assert_refused(ours, 3, FOUNDERS, "a different cluster from that of nodes 1, 2", data=theirs.data_of(3))
         assert_has(ours, 1, [*jobs, store(ours, 1, "after")])
-
-
-def test_every_command_reports_truncated_output():
-    with Scheduler(*STABLE_LEASES, workers=1) as scheduler:
-        scheduler.settled()
-
-        def errors(*words, program=""):
-            return scheduler.attempt(*words, text=program).stderr
-
-        submit = ("submit", "--interpreter", "sh", "--wait", "-")
-        assert "truncated" not in errors(*submit, program="seq 10")
-        assert "standard output is truncated" in errors(*submit, program="seq 100000")
-        assert "standard error is truncated" in errors(*submit, program="seq 100000 >&2")
-
-        job = scheduler.send("seq 100000; exit 1", interpreter="sh", retries=5, retry_delay_s=0.01)
-        last = scheduler.wait(job)["attempt"]
-        for words in [
-            ["result"],
-            ["result", "--wait"],
-            ["result", "--follow"],
-            ["logs"],
-            ["logs", "--follow"],
-            ["logs", "--attempt", str(last - 1)],
-            ["show"],
-        ]:
-            assert "standard output is truncated" in errors(*words, job), words
-        assert "was not kept" in errors("logs", "--attempt", "1", job)
-        assert "standard output is truncated" in errors("retry", "--wait", job)
-
-        job = scheduler.send("seq 100000; sleep 60", interpreter="sh")
-        until(lambda: "standard output is truncated" in errors("logs", job), "truncated output of a running job")
-        scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
-        until(lambda: "standard output is truncated" in errors("result", job), "truncated output of a cancelled job")

@@ -14,6 +14,7 @@ mod kept_output;
 mod launch;
 pub(crate) mod mask;
 mod output;
+mod whole_output;
 
 use crate::config::{Account, Config};
 use crate::job::output::OutputPart;
@@ -30,6 +31,7 @@ use machine::{
     ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, PipeKind, RuntimeRequests as _,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use whole_output::WholeOutputs;
 use wire::cluster_auth::Key;
 
 /// The worker reports the start and the result of each attempt. If the job store does not show a report after this interval, the
@@ -69,6 +71,7 @@ pub(crate) struct Worker {
     /// Set during a shutdown.
     pub(crate) drain: Option<Drain>,
     attempts: BTreeMap<AttemptId, Attempt>,
+    pub(crate) whole_outputs: WholeOutputs,
     by_process: BTreeMap<ChildId, AttemptId>,
     by_pipe: BTreeMap<ConnId, AttemptId>,
     background: BackgroundPipes,
@@ -101,6 +104,7 @@ impl Worker {
             supervised_until: Instant::ZERO,
             drain: None,
             attempts: BTreeMap::new(),
+            whole_outputs: WholeOutputs::default(),
             by_process: BTreeMap::new(),
             by_pipe: BTreeMap::new(),
             background: BackgroundPipes::default(),
@@ -213,6 +217,7 @@ impl Worker {
         }
         if let Some(attempt) = id.and_then(|id| self.attempts.get_mut(id)) {
             attempt.on_bytes(conn, input.bytes());
+            self.whole_outputs.append(*id, attempt.take_printed());
         }
         input.consume(input.bytes().len());
         true
@@ -249,6 +254,7 @@ impl Worker {
         self.probes.forget_responses();
         let ids: Vec<AttemptId> = self.attempts.keys().copied().collect();
         let changes = ids.into_iter().filter_map(|id| self.check(id, store, workspaces, cx)).collect();
+        self.whole_outputs.expire(cx.now(), |id| !self.attempts.contains_key(id));
         if let Some(drain) = self.drain {
             let is_delayed =
                 self.attempts.values().any(|attempt| attempt.is_running() && !attempt.outlives_node());
@@ -296,6 +302,7 @@ impl Worker {
             self.by_pipe.remove(&conn);
             if run.leaves_processes { self.background.add(conn, cx) } else { cx.abort(conn) }
         }
+        self.whole_outputs.append(key, run.take_printed());
         let is_own = is_assigned(store, key, worker, self.boot_id);
         let has_kept_all = run.keep_output(|streams| workspaces.keep_output(key, streams), cx);
         if run.is_over_time(now) {

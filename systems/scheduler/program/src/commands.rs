@@ -12,6 +12,7 @@ mod lists;
 mod logs;
 mod lookup;
 pub(super) mod nodes;
+mod output;
 mod pipelines;
 mod reload;
 mod report;
@@ -43,12 +44,11 @@ use clap::Args;
 use cli::network::connect::Stream;
 use cli::process::logs::print;
 use cli::security::tls_options::DialOptions;
-use data_encoding::BASE64;
 use lookup::{Wanted, with_id};
 use reactor::ExitError;
 use serde_json::{Value, json};
 use std::borrow::Cow;
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Read as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -300,51 +300,9 @@ fn print_result(server: &Server, job: &Value) -> Result<(), ExitError> {
     if job["array"].is_object() {
         return pipelines::print_array_result(server, job);
     }
-    let printed = match &job["result"] {
-        Value::Null => {
-            let job_path = job_path(job["id"].as_str().unwrap_or_default())?;
-            &server.get(&format!("{job_path}/output")).unwrap_or_default()
-        }
-        result => result,
-    };
-    // Ignore write errors, because the reader may have closed the pipe.
-    let _ = print_output(printed);
-    report_missing(printed);
-    exit_status(job)
-}
-
-/// Prints both output streams of a response as raw bytes. Fails if standard output cannot be written.
-fn print_output(answer: &Value) -> std::io::Result<()> {
-    let bytes = |stream: &str| {
-        let encoded = answer[format!("{stream}_base64")].as_str();
-        let decoded = encoded.and_then(|encoded| BASE64.decode(encoded.as_bytes()).ok());
-        decoded.unwrap_or_else(|| answer[stream].as_str().unwrap_or_default().into())
-    };
-    let mut out = std::io::stdout();
-    let written = out.write_all(&bytes("stdout")).and_then(|()| out.flush());
-    let _ = std::io::stderr().write_all(&bytes("stderr"));
-    report_truncation(answer);
-    written
-}
-
-/// Prints a note to standard error for each output stream in the response that was truncated.
-fn report_truncation(answer: &Value) {
-    for (field, stream) in [("stdout_left_out", "standard output"), ("stderr_left_out", "standard error")] {
-        if let Some(count) = answer[field].as_u64().filter(|count| *count > 0) {
-            follow::note(&format!(
-                "the job's {stream} is truncated: {count} bytes in the middle were not kept; with --keep-output, `scheduler fetch` gets all of it"
-            ));
-        }
-    }
-}
-
-/// Prints a note to standard error if the response shows that an attempt to run the job has ended and none of its output is stored.
-fn report_missing(answer: &Value) {
-    if answer["missing"] == true {
-        follow::note("the output of this attempt was not kept, so anything printed above may be incomplete");
-    } else if answer["state"] == "lost" {
-        follow::note("the job is lost, so it may have printed more");
-    }
+    let mut printer = output::Printer::default();
+    printer.print_job(server, job);
+    exit_status(job).and(printer.finish())
 }
 
 /// Converts the outcome of a job that has ended into this program's exit status.
@@ -404,7 +362,7 @@ pub(super) fn show(args: &Job) -> Result<(), ExitError> {
             args.server.get(&job_path(&found.id)?)?
         };
         print(&format!("{job:#}\n"));
-        report_truncation(&job["result"]);
+        output::report_truncation(&job["result"]);
         Ok(())
     })
 }

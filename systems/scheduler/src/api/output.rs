@@ -3,7 +3,7 @@
 //!
 //! While a program runs, only the node that runs it has the output, and other nodes redirect to that node. Once the
 //! program has ended, every node has the result. With `stream=stdout` or `stream=stderr` the response is the raw bytes,
-//! which need not be text.
+//! which need not be text. With `whole=1`, a gap in a long stream is filled from the worker's memory, if the stream is still there.
 
 use super::jobs::NO_SUCH_JOB;
 use super::views::base64_unless_text;
@@ -16,6 +16,9 @@ use serde_json::json;
 use web::{Request, Response};
 
 const BYTES: &str = "application/octet-stream";
+
+/// A JSON response takes at most this many bytes of each stream from the worker's memory. If it leaves some, it has `"more": true`.
+const PAGE_BYTES: usize = 1 << 20;
 
 impl Api {
     pub(super) fn output(&mut self, request: &Request<'_, Endpoint>, node: &Node, cx: &mut impl Context) {
@@ -38,9 +41,19 @@ impl Api {
             return self.server.refuse(request.id, 400, "attempt must be a number, starting at 1", cx);
         };
         let attempt = attempt.unwrap_or(job.attempt);
-        let Some([stdout, stderr]) = parts(job, attempt, node, positions, cx.now()) else {
+        let Some(mut parts) = parts(job, attempt, node, positions, cx.now()) else {
             return self.redirect_to_worker(request, job, node, cx);
         };
+        let wants_whole = query.get("whole").is_some() && parts.iter().any(|part| part.left_out > 0);
+        if wants_whole && attempt == job.attempt && has_other_live_worker(job, node, cx.now()) {
+            return self.redirect_to_worker(request, job, node, cx);
+        }
+        let bytes_max = if query.get("stream").is_some() { usize::MAX } else { PAGE_BYTES };
+        let has_more = wants_whole
+            && node.worker().is_some_and(|worker| {
+                fill_gaps(&mut parts, worker.whole_outputs.of((job.id, attempt)), positions, bytes_max)
+            });
+        let [stdout, stderr] = parts;
         match query.get("stream").as_deref() {
             Some("stdout") => {
                 return self.server.respond(request.id, Response::new(200, BYTES, &stdout.bytes), cx);
@@ -53,7 +66,7 @@ impl Api {
         }
         let has_ended = attempt < job.attempt || !job.state.is_with_worker();
         let [stdout, stderr] =
-            [stdout, stderr].map(|part| if has_ended { part } else { without_cut_end(part) });
+            [stdout, stderr].map(|part| if has_ended || wants_whole { part } else { without_cut_end(part) });
         let is_missing = (1..=job.attempt).contains(&attempt)
             && job.output_of(attempt).is_none()
             && !is_live(job, attempt, node, cx.now());
@@ -70,6 +83,7 @@ impl Api {
             "stderr_next": stderr.next,
             "stderr_left_out": stderr.left_out,
             "missing": is_missing,
+            "more": has_more,
         });
         self.server.respond_json(request.id, 200, &answer, cx);
     }
@@ -108,6 +122,30 @@ fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant
     let live = node.worker().and_then(|worker| worker.output_since((job.id, attempt), positions));
     // If the job is assigned to this node but its program has not started yet, return empty output instead of redirecting.
     live.or_else(|| (job.worker == Some(node.me.node.0)).then_some(nothing))
+}
+
+fn has_other_live_worker(job: &Job, node: &Node, now: Instant) -> bool {
+    let is_worker = |id: NodeId| id != node.me.node && job.worker == Some(id.0);
+    node.members(now).any(|status| is_worker(status.member.node) && status.state == "alive")
+}
+
+/// Replaces each part that has a gap with at most `bytes_max` bytes of its whole stream, if that is known. Returns whether more follow.
+fn fill_gaps(
+    parts: &mut [OutputPart; 2],
+    streams: [Option<&[u8]>; 2],
+    positions: [u64; 2],
+    bytes_max: usize,
+) -> bool {
+    let mut has_more = false;
+    for ((part, stream), position) in parts.iter_mut().zip(streams).zip(positions) {
+        let rest = stream.and_then(|stream| stream.get(usize::try_from(position).ok()?..));
+        if let Some(rest) = rest.filter(|_| part.left_out > 0) {
+            let bytes = rest[..rest.len().min(bytes_max)].to_vec();
+            has_more |= bytes.len() < rest.len();
+            *part = OutputPart { next: position + bytes.len() as u64, bytes, left_out: 0 };
+        }
+    }
+    has_more
 }
 
 /// Whether the attempt's output is still on a worker.

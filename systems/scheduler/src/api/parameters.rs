@@ -23,7 +23,7 @@ pub(super) fn idempotency_key(request: &Request<'_, Endpoint>) -> Result<Option<
 pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<String> {
     let (known, instead): (&[&str], &str) = match to {
         Endpoint::Topic(route) => (route.query, ""),
-        Endpoint::Output => (&["stdout", "stderr", "stream", "attempt"], ""),
+        Endpoint::Output => (&["stdout", "stderr", "stream", "attempt", "whole"], ""),
         Endpoint::Submit => (&[], ": put the options of a job in its JSON body"),
         Endpoint::Cancel | Endpoint::Retry => (&[], ": a job keeps the options it was submitted with"),
         Endpoint::Job | Endpoint::Transfer(_) | Endpoint::Result | Endpoint::Nodes => (&[], ""),

@@ -66,6 +66,7 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "labels": options.labels,
         "directory": options.directory,
         "user": options.user,
+        "keep_output": options.keep_output,
         "soft_limits": options.soft_limits,
         "like_cron": spec.is_imported(),
         "secrets": options.secrets,

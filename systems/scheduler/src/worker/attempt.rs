@@ -56,6 +56,8 @@ enum Phase {
 struct Stream {
     name: &'static str,
     output: Output,
+    /// The output that [`Attempt::take_printed`] has not returned yet.
+    printed: Vec<u8>,
     /// `None` unless the job has `keep_output`.
     kept: Option<KeptOutput>,
     mask: Mask,
@@ -67,12 +69,13 @@ struct Stream {
 
 impl Stream {
     fn new(name: &'static str, mask: Mask) -> Self {
-        Self { name, mask, output: Output::default(), kept: None, conn: None, end: None }
+        Self { name, mask, output: Output::default(), printed: Vec::new(), kept: None, conn: None, end: None }
     }
 
     fn add(&mut self, bytes: &[u8], is_last: bool) {
         let masked = self.mask.filter(bytes, is_last);
         self.output.add(&masked);
+        self.printed.extend_from_slice(&masked);
         if let Some(kept) = &mut self.kept {
             kept.add(&masked);
         }
@@ -272,6 +275,11 @@ impl Attempt {
         } else if let Some(stream) = self.stream(conn) {
             stream.add(bytes, false);
         }
+    }
+
+    /// Returns what the program has printed to stdout and stderr since the last call.
+    pub(super) fn take_printed(&mut self) -> [Vec<u8>; 2] {
+        [&mut self.stdout.printed, &mut self.stderr.printed].map(core::mem::take)
     }
 
     /// Returns stdout and stderr from these positions on.

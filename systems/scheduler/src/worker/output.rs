@@ -5,7 +5,7 @@ use crate::job::output::{OutputPart, gap_line, to_text};
 use std::collections::VecDeque;
 
 /// The number of bytes kept from the beginning, and also from the end.
-const PART_BYTES: usize = 64 * 1024;
+pub(super) const PART_BYTES: usize = 64 * 1024;
 
 /// The captured output of one stream.
 #[derive(Clone, Debug, Default)]

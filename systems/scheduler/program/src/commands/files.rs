@@ -171,6 +171,15 @@ pub(super) fn download_all(server: &Server, manifest: Value, to: &Path) -> Resul
     download_to(server, &mut reader_of(manifest, PathBuf::new())?, to)
 }
 
+/// Prints the standard output that a job with `--keep-output` has stored, and returns its size in bytes.
+pub(super) fn print_kept_stdout(server: &Server, job_path: &str) -> Result<u64, RequestError> {
+    let path = Path::new("stdout");
+    let mut files = server.get(&format!("{job_path}/manifest"))?;
+    let mut printer = Printer { path, bytes: 0 };
+    download(server, &mut reader_of(files["manifest"].take(), path.into())?, &mut printer)?;
+    Ok(printer.bytes)
+}
+
 fn reader_of(manifest: Value, path: PathBuf) -> Result<Reader, ExitError> {
     let manifest: Manifest = serde_json::from_value(manifest)
         .map_err(|error| failure(format!("the server's manifest is invalid: {error}")))?;
@@ -180,7 +189,7 @@ fn reader_of(manifest: Value, path: PathBuf) -> Result<Reader, ExitError> {
 fn download_to(server: &Server, reader: &mut Reader, to: &Path) -> Result<(), ExitError> {
     let root = std::fs::create_dir_all(to).and_then(|()| File::open(to));
     let root = root.map_err(|error| ExitError::misuse(format!("--to {}: {error}", to.display())))?;
-    download(server, reader, Unpacker::replacing(root, format!(".fetch-{:x}", random()).into()))
+    download(server, reader, &mut Unpacker::replacing(root, format!(".fetch-{:x}", random()).into()))
 }
 
 fn fetch_from(args: &Fetch, id: &str) -> Result<(), RequestError> {
@@ -195,9 +204,9 @@ fn fetch_from(args: &Fetch, id: &str) -> Result<(), RequestError> {
     }
     let mut reader = reader_of(files["manifest"].take(), path.clone())?;
     if args.list {
-        download(&args.server, &mut reader, Listing)?;
+        download(&args.server, &mut reader, &mut Listing)?;
     } else if args.to.as_os_str() == "-" {
-        download(&args.server, &mut reader, Printer(&path))?;
+        download(&args.server, &mut reader, &mut Printer { path: &path, bytes: 0 })?;
     } else {
         download_to(&args.server, &mut reader, &args.to)?;
     }
@@ -211,10 +220,10 @@ fn fetch_from(args: &Fetch, id: &str) -> Result<(), RequestError> {
     Ok(())
 }
 
-fn download(server: &Server, reader: &mut Reader, mut sink: impl Sink) -> Result<(), ExitError> {
+fn download(server: &Server, reader: &mut Reader, sink: &mut impl Sink) -> Result<(), ExitError> {
     while let Some(digest) = reader.wanted() {
         let chunk = exchange(server, &ClientRequest::get(format!("/api/v1/chunks/{digest}")))?;
-        reader.feed(chunk.into(), &mut sink).map_err(failure)?;
+        reader.feed(chunk.into(), sink).map_err(failure)?;
     }
     Ok(())
 }
@@ -239,12 +248,15 @@ impl Sink for Listing {
     }
 }
 
-/// Writes the file with this path to standard output.
-struct Printer<'a>(&'a Path);
+/// Writes the file with this path to standard output, and counts its bytes.
+struct Printer<'a> {
+    path: &'a Path,
+    bytes: u64,
+}
 
 impl Sink for Printer<'_> {
     fn begin(&mut self, entry: &FileEntry) -> io::Result<bool> {
-        let is_the_file = entry.path == self.0 && matches!(entry.kind, EntryKind::File { .. });
+        let is_the_file = entry.path == self.path && matches!(entry.kind, EntryKind::File { .. });
         if is_the_file {
             Ok(true)
         } else {
@@ -253,6 +265,7 @@ impl Sink for Printer<'_> {
     }
 
     fn write(&mut self, bytes: &[u8], _: bool) -> io::Result<()> {
+        self.bytes += bytes.len() as u64;
         let mut out = io::stdout();
         match out.write_all(bytes).and_then(|()| out.flush()) {
             // The program that reads the pipe, such as `head`, has exited because it needs no more data.

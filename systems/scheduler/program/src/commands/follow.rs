@@ -1,27 +1,24 @@
 //! Streams the output of a running job by polling for the bytes after the last known offsets.
 
-use super::{
-    POLL_INTERVAL, RequestError, Server, exit_status, job_path, print_output, report_missing,
-    unreachable_error,
-};
+use super::output::{Position, Printer, report_missing};
+use super::{POLL_INTERVAL, RequestError, Server, exit_status, job_path, unreachable_error};
 use serde_json::Value;
 use std::io::Write as _;
 
 /// Failed requests are retried, because some fail while the leader changes. The command gives up after this many retries in a row.
 const FAILURES_MAX: u32 = 100;
 
-/// The attempt (one execution of the job) that is being followed, and how many bytes of each output stream have been printed.
-struct Position {
-    attempt: u64,
-    stdout: u64,
-    stderr: u64,
+/// The attempt (one execution of the job) that is being followed.
+struct Followed {
+    position: Position,
+    printer: Printer,
     /// Whether the note about this attempt's missing output has already been printed.
     is_missing: bool,
 }
 
-impl Position {
+impl Followed {
     fn start_of(attempt: u64) -> Self {
-        Self { attempt, stdout: 0, stderr: 0, is_missing: false }
+        Self { position: Position::start_of(attempt), printer: Printer::default(), is_missing: false }
     }
 }
 
@@ -34,31 +31,23 @@ pub(super) fn note(text: &str) {
 fn print_new(
     server: &Server,
     job_path: &str,
-    position: &mut Position,
+    followed: &mut Followed,
 ) -> Result<Option<String>, RequestError> {
     loop {
-        let Position { attempt, stdout, stderr, is_missing } = *position;
-        let response =
-            server.get(&format!("{job_path}/output?attempt={attempt}&stdout={stdout}&stderr={stderr}"))?;
-        if print_output(&response).is_err() {
+        let response = followed.printer.print_new(server, job_path, &mut followed.position)?;
+        if followed.printer.is_closed {
             return Ok(None);
         }
-        if !is_missing {
+        if !followed.is_missing {
             report_missing(&response);
         }
-        let number = |name: &str| response[name].as_u64().unwrap_or_default();
-        if number("attempt") <= attempt {
-            let is_missing = is_missing || response["missing"] == true;
-            *position = Position {
-                attempt,
-                stdout: number("stdout_next"),
-                stderr: number("stderr_next"),
-                is_missing,
-            };
+        let attempt = followed.position.attempt;
+        if response["attempt"].as_u64() <= Some(attempt) {
+            followed.is_missing |= response["missing"] == true;
             return Ok(Some(response["state"].as_str().unwrap_or_default().to_owned()));
         }
-        *position = Position::start_of(attempt + 1);
-        note(&format!("attempt {} begins: its output follows", position.attempt));
+        *followed = Followed::start_of(attempt + 1);
+        note(&format!("attempt {} begins: its output follows", attempt + 1));
     }
 }
 
@@ -74,11 +63,11 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), RequestError> {
         ));
         return Ok(super::print_result(server, &super::wait(server, id)?)?);
     }
-    let mut position = Position::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
+    let mut followed = Followed::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
     let (mut failures, mut reported) = (0, None);
     loop {
-        match print_new(server, &job_path, &mut position) {
-            Ok(None) => return Ok(()),
+        match print_new(server, &job_path, &mut followed) {
+            Ok(None) => return Ok(followed.printer.finish()?),
             Ok(Some(state)) if matches!(state.as_str(), "assigned" | "running") => {
                 (failures, reported) = (0, None)
             }
@@ -86,7 +75,7 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), RequestError> {
                 failures = 0;
                 job = server.get(&job_path).unwrap_or(job);
                 if state != "accepted" && job["state"] == *state {
-                    return Ok(exit_status(&job)?);
+                    return Ok(exit_status(&job).and(followed.printer.finish())?);
                 }
                 new_reason(&job, &mut reported).into_iter().for_each(note);
             }

@@ -1,8 +1,9 @@
 //! `scheduler logs` prints the output of a job, or the event log.
 
 use super::lookup::{Wanted, with_id};
+use super::output::{Position, Printer, report_missing};
 use super::report::items;
-use super::{Server, follow, job_path, print_output, read_json, report_missing};
+use super::{Server, follow, job_path, read_json};
 use crate::cluster::split_url;
 use clap::Args;
 use reactor::ExitError;
@@ -30,16 +31,16 @@ pub(crate) fn logs(args: &Logs) -> Result<(), ExitError> {
         if args.follow {
             return follow::follow(&args.server, &found.id);
         }
-        let attempt = args.attempt.map(|number| format!("?attempt={number}")).unwrap_or_default();
-        let output = args.server.get(&format!("{}/output{attempt}", job_path(&found.id)?))?;
-        let _ = print_output(&output);
+        let job_path = job_path(&found.id)?;
+        // A node without a majority still serves the output, so the number of the last attempt comes from that route.
+        let last = || args.server.get(&format!("{job_path}/output")).map(|output| output["attempt"].as_u64());
+        let attempt = args.attempt.map_or_else(last, |number| Ok(Some(number.into())))?.unwrap_or_default();
+        let output =
+            Printer::default().print_new(&args.server, &job_path, &mut Position::start_of(attempt))?;
         report_missing(&output);
         // A job that could not start has no output that would explain its failure.
         if output["state"] == "failed" && args.attempt.is_none() {
-            args.server.get(&job_path(&found.id)?)?["result"]["why"]
-                .as_str()
-                .into_iter()
-                .for_each(follow::note);
+            args.server.get(&job_path)?["result"]["why"].as_str().into_iter().for_each(follow::note);
         }
         Ok(())
     })

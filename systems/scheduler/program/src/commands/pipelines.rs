@@ -3,7 +3,8 @@
 
 use super::follow::note;
 use super::lookup::expand_prefix;
-use super::{Server, exit_status, print_output};
+use super::output::Printer;
+use super::{Server, exit_status};
 use clap::Args;
 use reactor::ExitError;
 use serde_json::Value;
@@ -47,14 +48,17 @@ pub(super) fn array_progress(job: &Value) -> Option<String> {
 pub(super) fn print_array_result(server: &Server, array: &Value) -> Result<(), ExitError> {
     let id = array["id"].as_str().unwrap_or_default();
     let mut next = (array["state"] != "skipped").then(String::new);
+    let mut printer = Printer::default();
     while let Some(cursor) = next {
         let page = server.get(&format!("/api/v1/jobs?array={id}&results=1&limit=1000{cursor}"))?;
-        let mut elements = page["jobs"].as_array().into_iter().flatten();
-        let is_read = elements.all(|element| print_output(&element["result"]).is_ok());
+        let is_read = page["jobs"].as_array().into_iter().flatten().all(|element| {
+            printer.print_job(server, element);
+            !printer.is_closed
+        });
         next = page["next"].as_str().filter(|_| is_read).map(|cursor| format!("&cursor={cursor}"));
     }
     if let Some(progress) = array_progress(array).filter(|_| array["state"] == "failed") {
         note(&format!("{progress}; see `scheduler list --array {id} --state failed`"));
     }
-    exit_status(array)
+    exit_status(array).and(printer.finish())
 }
