@@ -3,25 +3,18 @@
 Every row in order, `RINGWISE_ROUNDS` times (once where it is not given); then every crash point, where a node kills
 itself. At the end of each round every job that was acknowledged has one end, made by its last attempt. `-k` selects rows and
 points by name, and `--full` lifts the time limit for many rounds.
-
-`RINGWISE_SAVE=FILE` keeps how often each held there, for the table on the client page; what was kept at the same commit
-is added to, so that a long run can be made in pieces. `RINGWISE_GIT_COMMIT` says which commit the program is of, where it
-is not that of the tree.
 """
 
 import contextlib
 import itertools
-import json
 import os
-import pathlib
 import signal
-import subprocess
 import threading
 import time
 
 import pytest
 
-from support.timeouts import QUICK_LEASES, WAIT_SECONDS_MAX
+from support.timeouts import QUICK_LEASES
 from support.waiting import until
 from scheduler.server import ENDS, Scheduler, address, attempt_is, kill, outcome
 
@@ -240,70 +233,27 @@ ROWS = [
 ]
 
 
-def said(*words):
-    done = subprocess.run(words, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, cwd=pathlib.Path(__file__).parent)
-    return done.stdout.strip()
-
-
-class Record:
-    """How often each row held, in a file."""
-
-    def __init__(self):
-        self.path, self.rows = os.environ.get("RINGWISE_SAVE"), {}
-        self.commit = os.environ.get("RINGWISE_GIT_COMMIT") or said("git", "rev-parse", "--short=12", "HEAD")
-        self.date = said("date", "-u", "+%Y-%m-%d")
-
-    @contextlib.contextmanager
-    def round(self, name, who, what):
-        """One more round, held if it ends well."""
-        try:
-            yield
-        except BaseException:
-            self.add(name, who, what, 0)
-            raise
-        self.add(name, who, what, 1)
-
-    def add(self, name, who, what, held):
-        if not self.path:
-            return
-        with contextlib.suppress(FileNotFoundError):
-            self.rows = {row["name"]: row for row in json.loads(pathlib.Path(self.path).read_text())}
-        before = self.rows.get(name, {})
-        rounds, well = (before["rounds"], before["held"]) if before.get("commit") == self.commit else (0, 0)
-        kept = {"rounds": rounds + 1, "held": well + held, "date": self.date, "commit": self.commit}
-        self.rows[name] = {"name": name, "who": who, "what": what, **kept}
-        order = [row.__name__ for row, *_ in ROWS] + [point for point, *_ in POINTS]
-        found = [self.rows[each] for each in order if each in self.rows]
-        pathlib.Path(self.path).write_text(json.dumps(found, indent=1) + "\n")
-
-
-@pytest.fixture(scope="module")
-def record():
-    return Record()
-
-
 @pytest.fixture(scope="module")
 def shared():
     with Scheduler(*OPTIONS) as scheduler:
         yield scheduler
 
 
-@pytest.mark.parametrize("row, who, what", ROWS, ids=[row.__name__ for row, *_ in ROWS])
-def test_acknowledged_jobs_survive(shared, record, row, who, what):
+@pytest.mark.parametrize("row", [row for row, *_ in ROWS])
+def test_acknowledged_jobs_survive(shared, row):
     # A process ends with the test that started it, so the row that restarts the cluster cannot use the shared one.
     with Scheduler(*OPTIONS) if row is power else contextlib.nullcontext(shared) as scheduler:
         for number in range(ROUNDS):
             scheduler.settled()
-            with record.round(row.__name__, who, what):
-                jobs = row(scheduler, f"{row.__name__}-{number}")
-                scheduler.settled()
-                judge(scheduler, jobs)
+            jobs = row(scheduler, f"{row.__name__}-{number}")
+            scheduler.settled()
+            judge(scheduler, jobs)
 
 
-@pytest.mark.parametrize("point, who, what", POINTS, ids=[point for point, *_ in POINTS])
-def test_a_job_finishes_after_a_crash(record, point, who, what):
+@pytest.mark.parametrize("point", [point for point, *_ in POINTS])
+def test_a_job_finishes_after_a_crash(point):
     for number in range(ROUNDS):
-        with record.round(point, who, what), Scheduler("--crash", point, *OPTIONS, workers=2) as scheduler:
+        with Scheduler("--crash", point, *OPTIONS, workers=2) as scheduler:
             scheduler.settled()
             leader = address(scheduler.leader()["address"])
             job = post(scheduler, PROGRAM.format(0.3), f"{point}-{number}", leader)

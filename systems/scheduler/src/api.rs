@@ -72,6 +72,7 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Page,
+    JobPage,
     Log,
     /// Starts or ends a simulated crash.
     Stop,
@@ -129,6 +130,7 @@ impl Api {
         let submit = Route::new(Method::Post, "/api/v1/jobs", Endpoint::Submit);
         let routes = [
             Route::get("/", Endpoint::Page).read_only(),
+            Route::get("/jobs/{id}", Endpoint::JobPage).read_only(),
             Route::get("/logging", Endpoint::Log).read_only(),
             Route::get("/stop", Endpoint::Stop),
             Route::post("/stop", Endpoint::Stop),
@@ -239,6 +241,9 @@ impl Api {
                     false => page::node_page(&node.me.name, &overview, &summary(&overview)),
                 };
                 self.server.respond(id, Response::new(200, page::HTML, html.as_bytes()), cx);
+            }
+            Endpoint::JobPage => {
+                self.server.respond(id, Response::new(200, page::HTML, page::JOB_PAGE.as_bytes()), cx);
             }
             Endpoint::Log => {
                 self.log_page.respond(request, &node.me.name, node.shown_log(), &mut self.server, cx);

@@ -1,6 +1,5 @@
 //! The points at which a test can make a node kill itself. There is a crash point between every two consecutive steps
-//! of a job, and the points are listed in that order. The crash table on the client page shows the outcome of a crash
-//! at each point.
+//! of a job, and the points are listed in that order.
 
 /// A point between two steps of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

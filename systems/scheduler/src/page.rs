@@ -13,12 +13,18 @@ use web::Asset;
 
 pub(crate) const HTML: &str = "text/html; charset=utf-8";
 
+/// The page of one job. Its script takes the job's ID from the path.
+pub(crate) const JOB_PAGE: &str = include_str!("page/job.html");
+
 pub(crate) const ASSETS: &[Asset] = &[
     Asset::css("/scheduler.css", include_str!("page/scheduler.css")),
     Asset::js("/scheduler.js", include_str!("page/scheduler.js")),
     Asset::js("/client.js", include_str!("page/client.js")),
     Asset::js("/form.js", include_str!("page/form.js")),
     Asset::js("/graph.js", include_str!("page/graph.js")),
+    Asset::js("/job.js", include_str!("page/job.js")),
+    Asset::js("/output.js", include_str!("page/output.js")),
+    Asset::js("/patch.js", include_str!("page/patch.js")),
     Asset::js("/jobs.js", include_str!("page/jobs.js")),
     Asset::js("/rows.js", include_str!("page/rows.js")),
     Asset::js("/runs.js", include_str!("page/runs.js")),
@@ -61,7 +67,6 @@ pub(crate) fn client_page(
     let places = [
         ("payload", &*payload_html.unwrap_or_default()),
         ("send", if payload.is_some() { "" } else { "disabled" }),
-        ("crashes", &tables::crash_rows()),
     ];
     front_page(Some(&fill(include_str!("page/demo.html"), &places)), jobs, nodes, summary)
 }

@@ -28,6 +28,7 @@ pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<Str
         Endpoint::Cancel | Endpoint::Retry => (&[], ": a job keeps the options it was submitted with"),
         Endpoint::Job | Endpoint::Transfer(_) | Endpoint::Result | Endpoint::Nodes => (&[], ""),
         Endpoint::Page
+        | Endpoint::JobPage
         | Endpoint::Log
         | Endpoint::Stop
         | Endpoint::Updates

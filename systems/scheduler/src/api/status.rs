@@ -2,7 +2,8 @@
 
 use super::routes::{Answer, Call, TopicRoute};
 use super::schedules::resolve;
-use crate::job::{JobSpec, labels};
+use super::views;
+use crate::job::{Job, JobSpec, labels};
 use crate::node::Node;
 use crate::state_machine::records::{RECORDS_MAX, Record, Records};
 use crate::state_machine::secrets::{DEFAULT_WEBHOOK, Secrets};
@@ -29,6 +30,9 @@ const PROBLEMS_MAX: usize = 20;
 /// At most this many waiting jobs are examined.
 const WAITING_MAX: usize = 1000;
 
+/// At most this many running jobs are listed.
+const RUNNING_MAX: usize = 10;
+
 /// A copy of the state. The overview visits every definition, so it is computed on the thread pool.
 struct Overview {
     definitions: Definitions,
@@ -54,6 +58,7 @@ fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let offset = call.number("offset")?.unwrap_or(0);
     let mut problems = node.problems(call.now);
     let has_sendmail = node.config.cron.helpers.as_ref().is_some_and(|helpers| helpers.has_sendmail);
+    let running = longest_running(node, call);
     let overview = Overview::of(node, call);
     Ok(Answer::compute(move || {
         problems.extend(overview.problems());
@@ -67,9 +72,19 @@ fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         });
         let jobs: Value = jobs.collect();
         Ok(Answer::ok(
-            json!({"jobs": jobs, "count": names.len(), "problems": problems, "notifies": overview.notifies(has_sendmail)}),
+            json!({"jobs": jobs, "count": names.len(), "problems": problems, "running": running, "notifies": overview.notifies(has_sendmail)}),
         ))
     }))
+}
+
+/// Returns the number of running jobs, and those that have run longest. In the list of all jobs, newer jobs would hide them.
+fn longest_running(node: &Node, call: &Call) -> Value {
+    let mut jobs: Vec<(u64, &Job)> =
+        node.store().with_workers().filter_map(|job| Some((job.started_ms()?, job))).collect();
+    jobs.sort_unstable_by_key(|(started_ms, job)| (*started_ms, job.id));
+    let reasons = node.waiting_reasons(call.now.at);
+    let longest = jobs.iter().take(RUNNING_MAX).map(|(_, job)| views::job_summary(job, node, &reasons));
+    json!({"count": jobs.len(), "longest": longest.collect::<Value>()})
 }
 
 impl Overview {

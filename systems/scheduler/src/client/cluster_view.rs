@@ -1,7 +1,7 @@
 //! The state that the client page shows: the jobs and nodes from the last poll, the submitted payloads that no node has listed as jobs yet,
 //! and any error. A *payload* is a sample job that the page generates.
 
-use super::payload::Payload;
+use super::payload::{self, Payload};
 use crate::page;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ impl ClusterView {
             .sent
             .iter()
             .rev()
-            .map(|payload| json!({"id": payload.id(), "state": "sending", "program": payload.program}));
+            .map(|payload| json!({"id": payload.id(), "name": payload::NAME, "state": "sending", "program": payload.program}));
         let known = self.jobs["jobs"].as_array().cloned().unwrap_or_default();
         json!({"jobs": sent.chain(known).collect::<Vec<Value>>(), "next": self.jobs["next"]})
     }

@@ -3,6 +3,9 @@
 use crate::job::JobId;
 use machine::Rng;
 
+/// The name of every payload's job.
+pub(super) const NAME: &str = "payload";
+
 /// The job's time limit in seconds, which is twice its longest sleep.
 const TIMEOUT_S: u64 = 120;
 
@@ -29,6 +32,8 @@ impl Payload {
     }
 
     pub(super) fn to_json(&self) -> Vec<u8> {
-        serde_json::json!({"program": self.program, "timeout_s": TIMEOUT_S}).to_string().into_bytes()
+        serde_json::json!({"name": NAME, "program": self.program, "timeout_s": TIMEOUT_S})
+            .to_string()
+            .into_bytes()
     }
 }

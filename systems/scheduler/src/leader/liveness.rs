@@ -42,10 +42,10 @@ impl Leader {
     fn dead_reason(&self, now: Instant, job: &Job, number: u16, store: &JobStore) -> Option<String> {
         let worker = self.workers.get(&number);
         if worker.is_some_and(|worker| worker.heartbeat.boot_id != job.worker_boot_id) {
-            return Some(format!("worker {number} has restarted and lost its jobs"));
+            return Some(format!("node-{number} has restarted and lost its jobs"));
         }
         if self.exited_at(number, job.worker_boot_id).is_some_and(|at| now.since(at) >= KILL_WITHIN) {
-            return Some(format!("worker {number}: its connection ended, and its process has exited"));
+            return Some(format!("node-{number}: its connection ended, and its process has exited"));
         }
         // A worker that has sent no heartbeat to this leader may still hold a lease from the previous leader, so its silence is measured
         // from when this node became the leader.
@@ -54,7 +54,7 @@ impl Leader {
         let is_over =
             silence >= LEASE && silence >= timeout(job, number, store).lost_after(job.spec.options().grace());
         is_over.then(|| {
-            format!("worker {number}: its lease ended: it sent no heartbeat for {} ms", silence.as_millis())
+            format!("node-{number}: its lease ended: it sent no heartbeat for {} ms", silence.as_millis())
         })
     }
 
@@ -101,7 +101,7 @@ impl Leader {
                 return Some(NODE_STOPPED.into());
             }
             return Some(format!(
-                "worker {number} stopped the job because its lease ended without contact to a leader (--worker-timeout)"
+                "node-{number} stopped the job because its lease ended without contact to a leader (--worker-timeout)"
             ));
         }
         // A worker with a full disk reports a CPU capacity of zero and starts no jobs, so its unstarted jobs are reclaimed. An
@@ -119,7 +119,7 @@ impl Leader {
             *since = first;
         }
         (worker.heartbeat_at.since(since.at) >= 2 * REPEAT_AFTER)
-            .then(|| format!("worker {number} no longer has the job"))
+            .then(|| format!("node-{number} no longer has the job"))
     }
 }
 

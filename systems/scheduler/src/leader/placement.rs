@@ -85,13 +85,16 @@ impl Candidate {
     fn describe(&self, into: &mut String) {
         let _ = write!(
             into,
-            "worker {} scores {} of 1000 (cpu {:.1} of {:.1} free, memory {} of {} MiB free, pressure {:.1} %)",
+            "node-{} scores {} of 1000 (unreserved: {:.1} of {:.1} CPUs and {} of {} MiB; \
+             load of its machine: CPU {} %, memory {} %, pressure {:.1} %)",
             self.worker,
             self.score(),
-            self.free_cpu_milli() as f64 / 1000.0,
+            self.resources.cpu_milli.saturating_sub(self.assigned_cpu_milli) as f64 / 1000.0,
             self.resources.cpu_milli as f64 / 1000.0,
-            self.free_memory_mb(),
+            self.resources.memory_mb.saturating_sub(self.assigned_memory_mb),
             self.resources.memory_mb,
+            self.resources.cpu_used / 10,
+            self.resources.memory_used / 10,
             self.resources.pressure as f64 / 10.0,
         );
     }

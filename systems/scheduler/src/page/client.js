@@ -4,7 +4,7 @@ import { start_jobs } from "./jobs.js";
 import { start_runs } from "./runs.js";
 import { start_schedules } from "./schedules.js";
 import { start_status } from "./status.js";
-import { find, find_all, is_confirmed, opening, query, refresh, request, selection, show_problem } from "./view.js";
+import { find, find_all, handle_buttons, opening, query, refresh, selection } from "./view.js";
 
 const filters = /** @type {HTMLInputElement[]} */ (find_all("[data-filter]"));
 
@@ -21,36 +21,14 @@ function navigate(/** @type {string} */ search) {
 /** Scrolls to the top of the table of jobs, unless it is visible. */
 const reveal_jobs = () => find("scope").scrollIntoView({ block: "nearest" });
 
-/**
- * Sends a button's request, and opens the run if the request has started one.
- * @param {HTMLButtonElement} button
- * @param {string} path
- */
-async function press(button, path) {
-  button.disabled = true;
-  try {
-    const { run } = await request(path, { method: "POST" });
-    show_problem("");
-    if (run) navigate(query({ ...selection(), ...opening(run) }));
-    else refresh();
-  } catch (error) {
-    show_problem(error);
-  }
-  button.disabled = false;
-}
+handle_buttons(({ run }) => (run ? navigate(query({ ...selection(), ...opening(run) })) : refresh()));
 
 document.addEventListener("click", (event) => {
-  const target = /** @type {Element} */ (event.target);
-  const link = target.closest("a[href^='?']");
+  const link = /** @type {Element} */ (event.target).closest("a[href^='?']");
   if (link && !event.ctrlKey && !event.metaKey && !event.shiftKey) {
     event.preventDefault();
     if (link.closest("#job-list, #graph")) reveal_jobs();
     navigate(link.getAttribute("href") ?? "");
-  } else if (target instanceof HTMLButtonElement && !target.closest("#demo, #submit")) {
-    event.preventDefault();
-    if (!is_confirmed(target.form)) return;
-    // The second click of a double click must not start a second run.
-    if (event.detail < 2) press(target, target.dataset.post ?? target.form?.getAttribute("action") ?? "");
   }
 });
 

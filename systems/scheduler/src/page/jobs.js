@@ -1,7 +1,9 @@
 // The client page's table of jobs, with the live output of running programs. The server pushes the newest jobs to all
 // open pages. A filtered list is polled instead.
+/* global kit */
+import { OutputFollower } from "./output.js";
 import { follow_updates, show_rows } from "./rows.js";
-import { containing, find_all, keep_fresh, link, opening, page_links, query, request, selection, show } from "./view.js";
+import { containing, find_all, keep_fresh, link, opening, page_links, query, selection, show } from "./view.js";
 
 /** @import { JobRows } from "./types.d.ts" */
 
@@ -9,10 +11,8 @@ import { containing, find_all, keep_fresh, link, opening, page_links, query, req
 const FOLLOWED_MAX = 10;
 const OUTPUT_MAX = 20000;
 
-const NO_OUTPUT = { text: "", stdout: 0, stderr: 0, attempt: 0 };
-
-/** @type {Map<string, typeof NO_OUTPUT>} */
-const outputs = new Map();
+/** @type {WeakMap<HTMLElement, OutputFollower>} */
+const followers = new WeakMap();
 
 /** @type {JobRows | undefined} */
 let newest;
@@ -25,7 +25,6 @@ function filtered_path() {
 
 function show_jobs(/** @type {JobRows} */ { jobs, next }) {
   show_rows("jobs", jobs);
-  show_outputs();
   const empty = filtered_path() ? "No job matches." : "There are no jobs. Start one with: scheduler submit FILE";
   show("jobs-pager", [jobs ? "" : empty, ...page_links("cursor", next)]);
 }
@@ -34,37 +33,15 @@ function show_newest() {
   if (newest && !filtered_path()) show_jobs(newest);
 }
 
-const job_of = (/** @type {HTMLElement} */ place) => place.closest("tr")?.dataset.id ?? "";
-
-function show_outputs() {
-  for (const place of find_all("#jobs .live")) {
-    const { text } = outputs.get(job_of(place)) ?? NO_OUTPUT;
-    if (place.textContent === text) continue;
-    place.textContent = text;
-    place.scrollTop = place.scrollHeight;
-  }
-}
-
-async function load_output(/** @type {string} */ id) {
-  const known = outputs.get(id) ?? NO_OUTPUT;
-  const reply = await request(`/api/v1/jobs/${id}/output?stdout=${known.stdout}&stderr=${known.stderr}`);
-  if (known.attempt && known.attempt !== reply.attempt) {
-    outputs.delete(id);
-    return;
-  }
-  const text = (known.text + reply.stdout + reply.stderr).slice(-OUTPUT_MAX);
-  outputs.set(id, { text, stdout: reply.stdout_next, stderr: reply.stderr_next, attempt: reply.attempt });
-}
-
 async function follow_outputs() {
-  if (!document.hidden) {
-    const ids = find_all("#jobs .live").slice(0, FOLLOWED_MAX).map(job_of);
-    for (const id of outputs.keys()) if (!ids.includes(id)) outputs.delete(id);
-    // A failed request is repeated in the next round.
-    await Promise.allSettled(ids.map(load_output));
-    show_outputs();
+  for (const place of find_all("#jobs .live").slice(0, FOLLOWED_MAX)) {
+    const id = place.closest("tr")?.dataset.id ?? "";
+    const follower = followers.get(place) ?? new OutputFollower(id, { stdout: place, stderr: place }, OUTPUT_MAX);
+    followers.set(place, follower);
+    // The element's `data-id` is the number of the attempt.
+    // A failed request is repeated in the next round. It does not make the page old, because only one worker may be down.
+    follower.load(Number(place.dataset.id)).catch(() => {});
   }
-  setTimeout(follow_outputs, 1000);
 }
 
 export function start_jobs() {
@@ -79,5 +56,5 @@ export function start_jobs() {
     show_newest();
   });
   keep_fresh(filtered_path, show_jobs, "jobs-pager");
-  follow_outputs();
+  kit.poll(follow_outputs, () => 1000);
 }

@@ -1,7 +1,7 @@
 // The list of runs, and the panel of the open run.
 /* global kit */
 import { draw_graph } from "./graph.js";
-import { button, containing, find, keep_fresh, link, local_time, opening, page_links, query, selection, show } from "./view.js";
+import { button, containing, find, keep_fresh, link, local_time, opening, page_links, query, selection, show, state_label } from "./view.js";
 
 /** @import { Job, Run } from "./types.d.ts" */
 
@@ -10,15 +10,13 @@ const PAGE_SIZE = 5;
 /** @type {(Run & { jobs: Job[] }) | undefined} */
 let shown;
 
-const state = (/** @type {Run} */ run) => kit.element("span", { class: `state ${run.state}` }, run.state);
-
 function summary(/** @type {Run} */ run) {
   const counts = Object.entries(run.states).map(([name, count]) => `${kit.whole(count)} ${name === "accepted" ? "waiting" : name}`);
   return kit.element("small", { class: "wide" }, `${local_time(run.started_ms)} · ${counts.join(", ")}`);
 }
 
 function render_list(/** @type {{ runs: Run[], next: string | null }} */ { runs, next }) {
-  const rows = runs.map((run) => kit.element("li", {}, link(run.name, opening(run.id)), state(run), summary(run)));
+  const rows = runs.map((run) => kit.element("li", { "data-id": run.id }, link(run.name, opening(run.id)), state_label(run.state), summary(run)));
   show("runs", rows);
   show("runs-pager", [runs.length ? "" : "There are no runs to show.", ...page_links("run_cursor", next)]);
 }
@@ -34,7 +32,7 @@ function draw() {
 }
 
 function render_run(/** @type {Run & { jobs: Job[] }} */ run) {
-  const title = kit.element("h2", {}, `Run of ${run.name} `, state(run));
+  const title = kit.element("h2", {}, `Run of ${run.name} `, state_label(run.state));
   show("run-heading", [title, summary(run), action(run), link("Close", opening(""))]);
   shown = run;
   draw();

@@ -26,7 +26,7 @@ function row(/** @type {Schedule} */ schedule) {
   const facts = [cron, timezone, counts.missed && `${counts.missed} missed`, counts.skipped && `${counts.skipped} skipped`];
   return kit.element(
     "li",
-    {},
+    { "data-id": id },
     kit.element("b", {}, id),
     last_outcome(schedule),
     kit.element("small", {}, facts.filter(Boolean).join(" · "), kit.element("br"), next_time(schedule)),

@@ -1,19 +1,13 @@
-// The overview: what is wrong, and each defined job with its recent runs.
+// The overview: what is wrong, the jobs that have run longest, and each defined job with its recent runs.
 /* global kit */
-import { button, keep_fresh, local_time, opening, page_links, query, selection, show } from "./view.js";
+import { button, duration, job_name, keep_fresh, link, local_time, opening, page_links, query, selection, show } from "./view.js";
 
-/** @import { DefinedJob, Outcome } from "./types.d.ts" */
+/** @import { DefinedJob, Outcome, Status } from "./types.d.ts" */
 
 const PAGE_SIZE = 12;
 const RECENT = 30;
 /** The number of different heights of a bar. */
 const STEPS = 8;
-
-function duration(/** @type {number} */ ms) {
-  if (ms < 60000) return `${(ms / 1000).toFixed(1)} s`;
-  const minutes = Math.round(ms / 60000);
-  return minutes < 60 ? `${minutes} min` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
-}
 
 /** Draws one bar for each run, oldest first. Its colour is the result, and its height the duration. */
 function bars(/** @type {Outcome[]} */ recent) {
@@ -36,27 +30,45 @@ function next_time(/** @type {DefinedJob} */ { cron, paused, next_ms }) {
 function row(/** @type {DefinedJob} */ job) {
   const last = job.recent.at(0);
   const state = job.now ?? last?.state;
+  const href = !job.now && last?.job ? `/jobs/${last.job}` : null;
   const took = last?.took_ms ?? null;
   const facts = [took !== null && `last took ${duration(took)}`, next_time(job), job.waits];
   return kit.element(
     "li",
-    {},
+    { "data-id": job.id },
     kit.element("b", {}, job.id),
-    state ? kit.element("span", { class: `state ${state}` }, state) : kit.element("small", {}, "no runs"),
+    state ? kit.element("a", { href, class: `state ${state}` }, state) : kit.element("small", {}, "no runs"),
     bars(job.recent),
     kit.element("small", {}, facts.filter(Boolean).join(" · ")),
     button("Run now", `/api/v1/run/${encodeURIComponent(job.id)}`),
   );
 }
 
-function render(/** @type {{ jobs: DefinedJob[], count: number, problems: string[] }} */ { jobs, count, problems }) {
+/** Shows the commands in a sentence, which are between backticks, as code. */
+function problem_item(/** @type {string} */ problem) {
+  const parts = problem.split(/`([^`]*)`/).map((part, index) => (index % 2 ? kit.element("code", {}, part) : part));
+  return kit.element("li", { "data-id": problem }, ...parts);
+}
+
+function running_jobs(/** @type {NonNullable<Status["running"]>} */ { count, longest }) {
+  const links = longest.map((job) => {
+    const time = kit.element("small", {}, ` ${duration(Date.now() - (job.started_at ?? 0))} on ${job.worker}`);
+    return kit.element("span", { "data-id": job.id }, kit.element("a", { href: `/jobs/${job.id}` }, job_name(job)), time);
+  });
+  const more = count > links.length ? [link(`and ${kit.whole(count - links.length)} more`, { ...opening(""), state: "running" })] : [];
+  return count ? [kit.element("b", {}, "Running:"), ...links, ...more] : ["No job is running."];
+}
+
+function render(/** @type {Status} */ { jobs, count, problems, running }) {
   const { defined, defined_offset = 0 } = selection();
   const end = Number(defined_offset) + jobs.length;
-  const empty = defined || count ? "No job matches." : "Add jobs with: scheduler apply FILE";
-  document.body.classList.toggle("has-jobs", Boolean(defined || count));
-  show("problems", problems.map((problem) => kit.element("li", {}, problem)));
+  const has_jobs = Boolean(defined || count);
+  document.body.classList.toggle("has-jobs", has_jobs);
+  show("problems", problems.map(problem_item));
+  show("running", running ? running_jobs(running) : []);
   show("defined", jobs.map(row));
-  show("defined-pager", [jobs.length ? "" : empty, ...page_links("defined_offset", end < count ? String(end) : null)]);
+  const pager = [has_jobs && !jobs.length ? "No job matches." : "", ...page_links("defined_offset", end < count ? String(end) : null)];
+  show("defined-pager", pager.filter(Boolean));
 }
 
 export function start_status() {

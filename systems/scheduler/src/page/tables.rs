@@ -1,4 +1,4 @@
-//! Renders the tables of jobs, nodes and crash test results.
+//! Renders the tables of jobs and nodes.
 
 use super::{escape, list, text};
 use core::fmt::Write as _;
@@ -8,9 +8,6 @@ use web::client::percent_encode;
 
 /// A table row shows at most this many bytes of a program or a result. The job's own page has the full text.
 const TEXT_MAX: usize = 600;
-
-/// The results of the last crash test with real processes, written by `tests/scheduler/test_kills.py`.
-const CRASHES: &str = include_str!("crashes.json");
 
 /// Returns the text of the result column, which is `executing` until the job has ended.
 pub(crate) fn result_text(job: &Value) -> String {
@@ -24,10 +21,12 @@ pub(crate) fn result_text(job: &Value) -> String {
             let why = result["why"]
                 .as_str()
                 .map_or_else(|| format!("exit status {}", result["exit"]), str::to_owned);
-            // Show the end of the output, where a program usually reports its error.
-            let printed = [text(result, "stdout"), text(result, "stderr")].concat();
-            let start = printed.ceil_char_boundary(printed.len().saturating_sub(TEXT_MAX / 2));
-            format!("failed: {why}\n{}{}", if start > 0 { "… " } else { "" }, &printed[start..])
+            // A program usually reports its error at the end. Each stream gets its own space, so that neither can hide the other.
+            let ends =
+                ["stdout", "stderr"].map(|stream| end_of(text(result, stream).trim_end(), TEXT_MAX / 3));
+            ends.iter()
+                .filter(|end| !end.is_empty())
+                .fold(format!("failed: {why}"), |text, end| text + "\n" + end)
         }
         state @ ("dead" | "cancelled" | "lost") => format!("{state}: {}", last()),
         // The demonstration's payloads are shown as executing until they have a result.
@@ -36,8 +35,13 @@ pub(crate) fn result_text(job: &Value) -> String {
     }
 }
 
+fn end_of(text: &str, bytes: usize) -> String {
+    let start = text.ceil_char_boundary(text.len().saturating_sub(bytes));
+    format!("{}{}", if start > 0 { "… " } else { "" }, &text[start..])
+}
+
 /// Renders one row per job. The first column has the name and times, the second the state and a button, the third the
-/// program, and the fourth the result and history.
+/// program, and the fourth the result.
 pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
     let mut html = String::new();
     for job in all {
@@ -49,14 +53,15 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
             "sending" | "accepted" | "assigned" => "<small>once a worker starts it</small>",
             // `has_buttons` is set for the client page, on which users submit jobs. Only that page can show live output, because only its
             // server forwards requests to the node that has the output.
-            "running" if has_buttons => "<pre class=\"live\"></pre>",
+            "running" if has_buttons => &format!("<pre class=\"live\" data-id=\"{}\"></pre>", job["attempt"]),
             _ => "",
         };
         let _ = write!(
             html,
-            "<tr data-id=\"{id}\"><td class=\"job\">{}<a class=\"hash\" href=\"/api/v1/jobs/{id}\">{id}</a>{}</td>\
+            "<tr data-id=\"{id}\"><td class=\"job\">{}<a class=\"hash\" href=\"/jobs/{id}\">{id}</a>{}</td>\
              <td class=\"standing\"><span class=\"state {state}\">{label}</span>{}{}</td>\
-             <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{progress}{}{}</td></tr>",
+             <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{progress}{}\
+             <small><a href=\"/jobs/{id}\">output and history</a></small></td></tr>",
             title(job),
             times(job),
             placement(job),
@@ -64,7 +69,6 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
             shortened(text(job, "program")),
             shortened(&result_text(job)),
             file_links(job, &id),
-            history(job, &id),
         );
     }
     html
@@ -166,29 +170,6 @@ fn button(job: &Value, id: &str) -> String {
     format!("<form method=\"post\" action=\"/jobs/{id}/{action}\"><button>{action}</button></form>")
 }
 
-fn history(job: &Value, id: &str) -> String {
-    let events = list(job, "history");
-    let began = events.first().and_then(|event| event["at"].as_u64()).unwrap_or_default();
-    let mut html = format!("<details id=\"t-{id}\"><summary>history ({})</summary><ol>", events.len());
-    for event in events {
-        let after = event["at"].as_u64().unwrap_or_default().saturating_sub(began);
-        let worker = event["worker"].as_str().map(|name| format!(" on {}", escape(name))).unwrap_or_default();
-        let _ = write!(
-            html,
-            "<li><b>{}</b> <small>log entry {}, +{after} ms, attempt {}{worker}</small><br>{}</li>",
-            escape(text(event, "what")),
-            event["index"],
-            event["attempt"],
-            escape(text(event, "why")),
-        );
-    }
-    for late in list(job, "late") {
-        let shown = shortened(text(&late["result"], "stdout"));
-        let _ = write!(html, "<li><b>late</b> attempt {}: <code>{shown}</code></li>", late["attempt"]);
-    }
-    html + "</ol></details>"
-}
-
 pub(super) fn node_rows(all: &[Value], has_buttons: bool) -> String {
     let mut html = String::new();
     for node in all {
@@ -198,50 +179,30 @@ pub(super) fn node_rows(all: &[Value], has_buttons: bool) -> String {
             Value::Null => "–".to_owned(),
             value => value.to_string(),
         };
-        let question = match state.as_str() {
-            "dead" | "unknown" => String::new(),
-            _ => format!(" data-confirm=\"Stop {id}? Its running jobs will be killed.\""),
+        // The request is a switch, and a node that is only slow also counts as dead, so both buttons ask first.
+        let (label, question) = match state.as_str() {
+            "dead" | "unknown" => {
+                ("Resume", "If it is only slow, it stops instead, and its running jobs will be killed.")
+            }
+            _ => ("Stop", "Its running jobs will be killed."),
         };
         let stop = match has_buttons {
             true => format!(
-                "<form method=\"post\" action=\"/nodes/{id}/stop\"{question}><button>stop / resume</button></form>"
+                "<form method=\"post\" action=\"/nodes/{id}/stop\" data-confirm=\"{label} {id}? {question}\">\
+                 <button>{label}</button></form>"
             ),
             false => String::new(),
         };
         let _ = write!(
             html,
-            "<tr><td>{id}</td><td><a href=\"//{address}/\">{address}</a></td>\
-             <td><span class=\"role {role}\">{role}</span></td><td><span class=\"state {state}\">{state}</span></td>\
-             <td class=\"number\">{}</td><td class=\"number\">{} %</td><td class=\"number\">{} %</td>\
-             <td class=\"number\">{}</td><td class=\"number\">{}</td>\
-             <td><a href=\"//{address}/logging\">log</a> {stop}</td></tr>",
+            "<tr data-id=\"{id}\"><td><a href=\"//{address}/\">{id}</a> <span class=\"role {role}\">{role}</span>\
+             <small>{address}</small></td><td><span class=\"state {state}\">{state}</span><small>PID {}</small></td>\
+             <td class=\"number\">{} %</td><td class=\"number\">{} %</td>\
+             <td class=\"number\">{}</td><td><a href=\"//{address}/logging\">log</a> {stop}</td></tr>",
             number("pid"),
             number("cpu"),
             number("memory"),
             number("holds"),
-            number("applied"),
-        );
-    }
-    html
-}
-
-pub(super) fn crash_rows() -> String {
-    let all: Vec<Value> =
-        serde_json::from_str(CRASHES).expect("a unit test checks that crashes.json is valid");
-    let mut html = String::new();
-    for row in &all {
-        let has_held = row["held"] == row["rounds"];
-        let _ = write!(
-            html,
-            "<tr><td>{}</td><td>{}</td><td class=\"number\"><span class=\"state {}\">{} of {}</span></td>\
-             <td>{} <small>{}</small></td></tr>",
-            escape(text(row, "who")),
-            escape(text(row, "what")),
-            if has_held { "finished" } else { "failed" },
-            row["held"],
-            row["rounds"],
-            escape(text(row, "date")),
-            escape(text(row, "commit")),
         );
     }
     html
@@ -256,7 +217,6 @@ fn shortened(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crash_point::CrashPoint;
     use serde_json::json;
 
     #[test]
@@ -297,19 +257,6 @@ mod tests {
             memory_limit(&[node("worker", "watched"), node("leader", "cgroup v2")]).contains("some nodes")
         );
         assert_eq!(memory_limit(&[]), "");
-    }
-
-    #[test]
-    fn crash_table_covers_every_point_and_every_round_passed() {
-        let all: Vec<Value> = serde_json::from_str(CRASHES).expect("crashes.json should be a list");
-        for point in CrashPoint::ALL {
-            let is_known = all.iter().any(|row| row["name"] == point.name());
-            assert!(is_known, "the crash table has no row for {}", point.name());
-        }
-        for row in &all {
-            assert!(row["rounds"].as_u64() > Some(0) && row["held"] == row["rounds"], "{row}");
-        }
-        assert_eq!(crash_rows().matches("<tr>").count(), all.len());
     }
 
     #[test]

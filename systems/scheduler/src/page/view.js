@@ -1,5 +1,6 @@
 // Navigation, requests and formatting that all parts of the page share.
 /* global kit */
+import { patch } from "./patch.js";
 
 const REFRESH_MS = 1500;
 /** How long an error stays on the screen. */
@@ -13,6 +14,20 @@ export const find = (/** @type {string} */ id) => /** @type {HTMLElement} */ (do
 export const find_all = (selector) => Array.from(document.querySelectorAll(selector));
 
 export const local_time = (/** @type {number} */ at_ms) => TIME_FORMAT.format(at_ms);
+
+export function duration(/** @type {number} */ ms) {
+  const seconds = Math.floor(Math.max(0, ms) / 1000);
+  const minutes = Math.floor(seconds / 60);
+  if (seconds < 60) return `${seconds < 10 ? (Math.max(0, ms) / 1000).toFixed(1) : seconds} s`;
+  const text = minutes < 60 ? `${minutes} min ${seconds % 60} s` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
+  return text.replace(/ 0 \w+$/, "");
+}
+
+/** @type {(job: { id: string, name: string | null, index: number | null }) => string} */
+export const job_name = ({ id, name, index }) => (name ? `${name}${index === null ? "" : `[${index}]`}` : id);
+
+export const state_label = (/** @type {string} */ state) =>
+  kit.element("span", { class: `state ${state}` }, state === "accepted" ? "waiting" : state);
 
 /** Returns the filters and the open run. They are kept in the URL, so that links and the Back button work. */
 export const selection = () => Object.fromEntries(new URLSearchParams(location.search));
@@ -31,7 +46,7 @@ export const link = (label, changes, kind) =>
 /** Returns the changes that open a run with all its jobs. An empty ID closes the run. */
 export const opening = (/** @type {string} */ run) => ({ run, array: "", name: "", state: "", cursor: "" });
 
-/** Returns a button that sends a POST request. client.js handles its clicks. */
+/** Returns a button that sends a POST request. `handle_buttons` handles its clicks. */
 export const button = (/** @type {string} */ label, /** @type {string} */ path) =>
   kit.element("button", { "data-post": path }, label);
 
@@ -45,15 +60,8 @@ export const page_links = (part, next) => [
   ...(next ? [link("Next page", { [part]: next }, "next")] : []),
 ];
 
-/**
- * Replaces an element's children, unless they are unchanged. A refresh therefore does not take the focus away.
- * @param {string} id
- * @param {(Node | string)[]} children
- */
-export function show(id, children) {
-  const fresh = kit.element("div", {}, ...children);
-  if (fresh.innerHTML !== find(id).innerHTML) find(id).replaceChildren(...fresh.childNodes);
-}
+/** Gives an element these children. @type {(id: string, children: (Node | string)[]) => void} */
+export const show = (id, children) => patch(find(id), kit.element("div", {}, ...children));
 
 export const message_of = (/** @type {unknown} */ error) => (error instanceof Error ? error.message : String(error));
 
@@ -74,6 +82,25 @@ export const request = (path, options) => kit.request(path, { redirect: "manual"
 
 /** Asks the form's question, if it has one. */
 export const is_confirmed = (/** @type {HTMLFormElement | null} */ form) => !form?.dataset.confirm || confirm(form.dataset.confirm);
+
+/** Sends the request of each button that the user presses, and passes its reply to `on_reply`. */
+export function handle_buttons(/** @type {(reply: { run?: string }) => void} */ on_reply) {
+  document.addEventListener("click", async (event) => {
+    const { target } = event;
+    if (!(target instanceof HTMLButtonElement && target.matches("[data-post], td button"))) return;
+    event.preventDefault();
+    // The second click of a double click must not start a second run.
+    if (event.detail > 1 || !is_confirmed(target.form)) return;
+    target.disabled = true;
+    try {
+      on_reply(await request(target.dataset.post ?? target.form?.getAttribute("action") ?? "", { method: "POST" }));
+      show_problem("");
+    } catch (error) {
+      show_problem(error);
+    }
+    target.disabled = false;
+  });
+}
 
 /** Makes every part of the page load its data now. */
 export const refresh = () => dispatchEvent(new Event("refresh"));

@@ -1,6 +1,6 @@
-//! Simulates each row of the crash table with several seeds. The table appears on the scheduler's client page. A row describes a
-//! moment at which a node fails, and the expected outcome. Each test causes the failure, checks the outcome, and then runs the
-//! cluster's final checks.
+//! Simulates each moment at which a node can fail, with several seeds.
+//!
+//! Each test causes the failure, checks the outcome, and then runs the cluster's final checks.
 
 use crate::cluster::{Cluster, NODES, SERVERS, Submission};
 use crate::faulty_node::Defect;

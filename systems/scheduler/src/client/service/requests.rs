@@ -6,6 +6,7 @@ use crate::client::failover::OutgoingRequest;
 use crate::client::payload::Payload;
 use crate::config::Access;
 use crate::download;
+use crate::page::{HTML, JOB_PAGE};
 use core::time::Duration;
 use machine::Context;
 use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Route};
@@ -13,6 +14,7 @@ use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Rou
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Endpoint {
     Page,
+    JobPage,
     /// The page's form. The request body identifies the button that was pressed.
     Form,
     CreatePayload,
@@ -49,6 +51,7 @@ pub(super) fn http_server(access: &Access) -> HttpServer<Endpoint> {
         Route::get(download::ROUTES[0], Endpoint::Download).read_only(),
         Route::get(download::ROUTES[1], Endpoint::Download).read_only(),
         Route::get("/jobs", Endpoint::JobRows).read_only(),
+        Route::get("/jobs/{id}", Endpoint::JobPage).read_only(),
         Route::get("/logging", Endpoint::Log).read_only(),
         Route::post("/jobs/{id}/{act}", Endpoint::JobButton),
         Route::post("/nodes/{id}/stop", Endpoint::StopNode),
@@ -70,6 +73,7 @@ impl ClientPage {
         let id = request.id;
         match request.to {
             Endpoint::Page => self.open_page(id, cx),
+            Endpoint::JobPage => self.server.respond(id, Response::new(200, HTML, JOB_PAGE.as_bytes()), cx),
             Endpoint::Form => {
                 let form = String::from_utf8_lossy(&request.body);
                 let has = |wanted: &str| {
