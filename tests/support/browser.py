@@ -20,6 +20,10 @@ from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 
+class NavigatedError(AssertionError):
+    """The page was replaced before it could run a script."""
+
+
 class Browser:
     """A headless Chromium with one page. `options` are added to its command line."""
 
@@ -75,6 +79,8 @@ class Browser:
         while True:
             message = json.loads(self.wire.recv(timeout=WAIT_SECONDS_MAX))
             if message.get("id") == number:
+                if message.get("error", {}).get("message") == "Inspected target navigated or closed":
+                    raise NavigatedError(method)
                 assert "error" not in message, f"{method}: {message}"
                 return message["result"]
             if message.get("method") in ("Runtime.exceptionThrown", "Log.entryAdded"):
@@ -85,7 +91,11 @@ class Browser:
         return found["result"].get("value")
 
     def until(self, script, what):
-        until(lambda: self.value(script), lambda: f"{what}: {self.value('document.body.innerText')}", ignoring=())
+        until(
+            lambda: self.value(script),
+            lambda: f"{what}: {self.value('document.body.innerText')}",
+            ignoring=(NavigatedError,),
+        )
 
     def key(self, key):
         for kind in ["keyDown", "keyUp"]:
