@@ -215,7 +215,9 @@ impl Worker {
         if id.is_none() && !self.background.contains(conn) {
             return false;
         }
-        if let Some(attempt) = id.and_then(|id| self.attempts.get_mut(id)) {
+        if let Some(id) = id
+            && let Some(attempt) = self.attempts.get_mut(id)
+        {
             attempt.on_bytes(conn, input.bytes());
             self.whole_outputs.append(*id, attempt.take_printed());
         }
