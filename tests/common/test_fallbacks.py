@@ -97,7 +97,7 @@ class TestPrograms:
         until(lambda: not alive(map(int, file.read_text().split())), "the processes to end")
 
     def test_a_finished_job_leaves_no_process(self, scheduler):
-        job = scheduler.wait(scheduler.submit("sleep 600 & echo $!"))
+        job = scheduler.wait(scheduler.submit("sleep 600 & echo $!", "--private-directory"))
         until(lambda: not alive([int(job["result"]["stdout"])]), "the background process to end")
 
     def test_a_job_is_killed_only_above_its_memory_limit(self, scheduler):

@@ -31,11 +31,12 @@ def marks(node):
 
 
 def test_only_jobs_that_need_it_get_a_private_directory(node):
-    where = "echo $PWD ${TMPDIR-unset}"
+    where = "echo $PWD $TMPDIR"
+    # The node's HOME and TMPDIR are the same directory.
     (node.home / "input").touch()
     producer = node.submit("touch made", "--output=made")
     for options in [[], ["--keep-output"], ["--timeout=1h", "--memory-mb=64", "--cpu=1"]]:
-        assert node.submit(where, "--wait", *options) == f"{node.home} unset"
+        assert node.submit(where, "--wait", *options) == f"{node.home} {node.home}"
     for option in ["--private-directory", "--array=1", "--input=input", "--output=made", f"--after={producer}"]:
         directory, temporary = node.submit(f"{where}; touch made", "--wait", option).split()
         assert directory == temporary != str(node.home), option

@@ -7,7 +7,7 @@ import shutil
 import time
 
 import pytest
-from support.processes import Process
+from support.processes import Process, stop
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -40,7 +40,7 @@ COMMANDS = {
     "profile": ". ./.profile; echo $FROM_PROFILE > out/profile",
     "tilde": 'test ~ = "$PWD" && cp -r ~/site/report.sh out/tilde',
     "account": 'echo "$LOGNAME $SHELL $(id -un)" > out/account',
-    "variables": 'echo "$FROM_MACHINE ${TMPDIR-unset}" > out/variables',
+    "variables": 'echo "$FROM_MACHINE" > out/variables',
     "temporary": 'file=$(mktemp); dirname "$file" > out/temporary; rm "$file"',
     "limits": "(ulimit -t; ulimit -v; ulimit -f) > out/limits",
     "stdin": "wc -c > out/stdin",
@@ -87,6 +87,9 @@ def start_cron(home, lines, environment, **variables):
 
 def start_node(stack, environment):
     node = stack.enter_context(Single())
+    del node.env["TMPDIR"]
+    # A killed node would leave its directory in /tmp.
+    stack.callback(lambda: stop(node.processes[1]))
     return node.serve(*machine(prepare(node.home), environment))
 
 
@@ -125,7 +128,7 @@ def compare(tmp_path, commands, seconds=WAIT_SECONDS_MAX):
 
 def test_ordinary_commands_have_the_same_effects_as_under_cron(tmp_path):
     expected = compare(tmp_path, COMMANDS)
-    assert (expected["rival"], expected["variables"]) == (b"1\n", b"two words unset\n")
+    assert (expected["rival"], expected["variables"]) == (b"1\n", b"two words\n")
 
 
 @pytest.mark.extended

@@ -246,7 +246,7 @@ pub(super) fn run_with(
     }
     let mut worker = WorkerConfig { job_users, ..config::worker(args, folder.path())? };
     let has_free_jobs = kind == NodeKind::Server && worker.allowed_users.is_none();
-    worker.account = has_free_jobs.then(|| account::of_node(args));
+    worker.account = has_free_jobs.then(|| account::of_node(args, folder.path()));
     let launcher = has_free_jobs
         .then(|| crate::cron::find_or_start_launcher(locked_memory, args.foreground.is_some()))
         .transpose()?;

@@ -78,9 +78,8 @@ fn use_account(account: &Account, command: &mut Command) {
     let directory = if has_own_home { "~" } else { &account.directory };
     command.sandbox.working_directory.get_or_insert_with(|| directory.into());
     command.sandbox.leaves_descendants = true;
-    // An empty `TMPDIR` unsets the variable.
-    let defaults = account.variables.iter().map(|(name, value)| (&**name, &**value)).chain([("TMPDIR", "")]);
-    for (name, value) in defaults {
+    for (name, value) in &account.variables {
+        let (name, value) = (name.as_str(), value.as_str());
         let is_of_user = command.user.is_some() && matches!(name, "LOGNAME" | "USER");
         if command.variable(name).is_none() && !is_of_user {
             command.env.push((name.into(), value.into()));

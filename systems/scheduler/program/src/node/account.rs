@@ -3,6 +3,7 @@
 use super::NodeOptions;
 use crate::cron::machine_variables;
 use cli::process::logs::{self, Level};
+use cli::process::temporary::SHARED_MEMORY;
 use nix::unistd::{User, geteuid};
 use scheduler::Account;
 use std::collections::BTreeMap;
@@ -11,12 +12,17 @@ use std::path::{Path, PathBuf};
 /// The variables that jobs inherit from the node, in preference to those of the machine.
 const INHERITED: [&str; 3] = ["PATH", "HOME", "LANG"];
 
-pub(super) fn of_node(args: &NodeOptions) -> Account {
+/// `jobs_folder` holds the private directories of jobs, and is in the node's temporary directory if that is writable.
+pub(super) fn of_node(args: &NodeOptions, jobs_folder: &Path) -> Account {
     let user = User::from_uid(geteuid()).ok().flatten();
     let home = std::env::var_os("HOME").map(PathBuf::from).or_else(|| Some(user.as_ref()?.dir.clone()));
     // The data directory of `scheduler up` contains those of its nodes.
     let data = args.hide.first().or(args.common.data.as_ref()).and_then(|data| data.canonicalize().ok());
-    let mut variables = BTreeMap::from([("SHELL".to_owned(), "/bin/sh".to_owned())]);
+    let temporary =
+        jobs_folder.parent().and_then(|path| usable(path, data.as_deref())).unwrap_or(SHARED_MEMORY);
+    // Cron sets no `TMPDIR`, but a script that expects one would then write to `/`.
+    let mut variables =
+        BTreeMap::from([("SHELL".to_owned(), "/bin/sh".to_owned()), ("TMPDIR".into(), temporary.into())]);
     for (name, value) in machine_variables() {
         let is_inherited =
             name == "HOME" || (INHERITED.contains(&&*name) && std::env::var_os(&name).is_some());
@@ -35,13 +41,16 @@ pub(super) fn of_node(args: &NodeOptions) -> Account {
     Account { directory: directory(home.as_deref(), data.as_deref()).into(), variables }
 }
 
+/// Returns the path if it is an existing directory outside the data directory.
+fn usable<'a>(path: &'a Path, data: Option<&Path>) -> Option<&'a str> {
+    let real = path.canonicalize().ok().filter(|real| path.is_absolute() && real.is_dir())?;
+    path.to_str().filter(|_| data.is_none_or(|data| !real.starts_with(data)))
+}
+
 /// Returns the home directory. If that is missing or is in the data directory, where a job could destroy the log, the jobs get a directory
 /// beside the data instead. The last resort is `/`, where a job that writes a file fails instead of losing it.
 fn directory(home: Option<&Path>, data: Option<&Path>) -> String {
-    let is_usable = |path: &&Path| {
-        path.canonicalize().is_ok_and(|real| real.is_dir() && data.is_none_or(|data| !real.starts_with(data)))
-    };
-    if let Some(home) = home.filter(|home| home.is_absolute()).filter(is_usable).and_then(Path::to_str) {
+    if let Some(home) = home.and_then(|home| usable(home, data)) {
         return home.into();
     }
     let beside = data.and_then(Path::to_str).map(|data| format!("{data}-jobs"));
