@@ -148,7 +148,7 @@ def test_functions_run_and_read_only_their_own_files(user, prepare, options, tmp
         return ask("POST", f"{service}/{route}", json={"payload": payload, **fields}, headers=headers).json()
 
     function = post("register_function", subprocess.getoutput, name="shell")["function_id"]
-    script = "exec 2>/dev/null; echo own > $TMPDIR/$JOB_ID; cat $TMPDIR/$JOB_ID; rm $TMPDIR/$JOB_ID /mnt/tokens ../../tokens /mnt/core-* /mnt/era-*/*"
+    script = "exec 2>/dev/null; echo own > $TMPDIR/file; cat file /mnt/tokens ../../tokens /mnt/core-* /mnt/era-*/*"
     script += "; ls /dev/shm/ringwise-worker-*/*/file"
     task = post("execute_function", ((script,), {}), function_id=function)["task_id"]
     result = ask("GET", f"{service}/result/{task}?wait={WAIT_SECONDS_MAX}", headers=headers).json()["result"]
@@ -182,7 +182,8 @@ def test_the_scheduler_starts_as_its_volume_was_set_up(first, field, tmp_path):
 
     options = "--listen 0.0.0.0 --insecure-open"
     container = Container(tmp_path, f"scheduler {first} {options}")
-    job = run(container, "submit", "--interpreter", "sh", "-", text="echo done > $TMPDIR/file; cat file").strip()
+    program = "echo done > $TMPDIR/$JOB_ID; cat $TMPDIR/$JOB_ID; rm $TMPDIR/$JOB_ID"
+    job = run(container, "submit", "--interpreter", "sh", "-", text=program).strip()
     run(container, "show", "--wait", job)
     assert container.stop() == 0
     if first == "start":

@@ -97,7 +97,7 @@ def test_a_result_has_all_output(scheduler):
 
     # Who leaves the program's group and session ends with it all the same, and holds no pipe open.
     program = "import subprocess; subprocess.Popen(['sleep', '600'], start_new_session=True); print('all of it')"
-    job = scheduler.wait(scheduler.send(program))
+    job = scheduler.wait(scheduler.send(program, private_directory=True))
     assert outcome(job) == ("finished", "all of it\n") and job["result"]["note"] is None, job
 
 

@@ -82,7 +82,10 @@ def start_cron(home, lines, environment, **variables):
     setup = f"{hide}; mount --bind /dev/null /etc/crontab; crontab {home}/crontab"
     cron = shutil.which("cron", path=f"{os.environ['PATH']}:/usr/sbin")
     # The PID namespace ends the jobs together with cron.
-    Process(["unshare", "--pid", "--kill-child", "--mount-proc", *machine(home, environment, setup), cron, "-f"], env={"PATH": os.defpath, **variables})
+    Process(
+        ["unshare", "--pid", "--kill-child", "--mount-proc", *machine(home, environment, setup), cron, "-f"],
+        env={"PATH": os.defpath, **variables},
+    )
 
 
 def start_node(stack, environment):
@@ -102,7 +105,9 @@ def effects(home, commands, seconds):
     until(lambda: not missing("done"), lambda: f"the shells of {missing('done')} in {home}", seconds)
     (home / "out/gate").touch()
     until(lambda: not missing("out"), lambda: f"the files of {missing('out')} in {home}")
-    until(lambda: all((home / "out" / name).stat().st_size for name in commands.keys() & {"background", "daemon"}), "text")
+    until(
+        lambda: all((home / "out" / name).stat().st_size for name in commands.keys() & {"background", "daemon"}), "text"
+    )
     return {name: (home / "out" / name).read_bytes() for name in commands}
 
 
@@ -162,7 +167,9 @@ def test_a_schedule_has_the_zone_of_the_machine_as_under_cron(tmp_path):
     with Single() as node:
         node.env["TZ"] = "Asia/Tokyo"
         prepare(node.serve().home)
-        node.apply("".join(f"job.{z} = {{ command = 'touch out/{z}', schedule = '* {t} * * *' }}\n" for z, t in hours.items()))
+        node.apply(
+            "".join(f"job.{z} = {{ command = 'touch out/{z}', schedule = '* {t} * * *' }}\n" for z, t in hours.items())
+        )
         for each in [home, node.home]:
             until((each / "out/tokyo").exists, "the next minute", 2 * WAIT_SECONDS_MAX)
         assert not (home / "out/utc").exists() and not (node.home / "out/utc").exists()
