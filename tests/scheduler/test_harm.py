@@ -295,7 +295,8 @@ def test_runs_that_a_full_disk_has_left_unlogged_are_not_reported_as_an_outage()
 def test_schedules_outlast_the_buffer_for_a_full_disk_and_their_results_are_stored_later():
     # The option also limits the number of buffered records.
     with memory_disk("60m") as disk, Single("--snapshot-every=100", data=disk / "data") as node:
-        job = "command = 'echo $SCHEDULE$SCHEDULED_TIME >> marks', directory = '~', schedule = '* * * * * *'"
+        # With `cpu`, the jobs start a few at a time, so that their records are not batched into fewer than 100.
+        job = "command = 'echo $SCHEDULE$SCHEDULED_TIME >> marks', cpu = 1, schedule = '* * * * * *'"
         node.serve().apply("\n".join(f"job.j{number} = {{ {job} }}" for number in range(10)))
         until(lambda: marks(node), "a run")
         fill(disk, node)
