@@ -61,7 +61,7 @@ pub(super) const HELP: Help = Help {
         },
         Page {
             commands: "cron",
-            common: "test overlapping passthrough-logs signal-jobs drain-timeout port listen data config",
+            common: "test overlapping passthrough-logs finish-jobs signal-jobs drain-timeout port listen data config",
             headings: &[JOBS, NOTIFICATIONS, STORAGE, LINKS, TESTING],
         },
         Page {
