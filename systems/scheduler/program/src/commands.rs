@@ -269,7 +269,7 @@ fn wait(server: &Server, id: &str) -> Result<Value, RequestError> {
             }
             Ok(job) => {
                 failures = 0;
-                reason_to_report(&job, &mut polls_waiting).into_iter().for_each(follow::note);
+                reason_to_report(&job, &mut polls_waiting).into_iter().for_each(report::note);
             }
             Err(why) if why.http_status == Some(404) => return Err(why),
             Err(why) if failures > 100 || why.is_misuse() => return Err(unreachable_error(server, id, why)),

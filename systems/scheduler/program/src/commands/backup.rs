@@ -3,8 +3,7 @@
 //!
 //! The directory has the response of `GET /api/v1/backup` in `backup.json`, its hash in `checksum`, and each set of input files in a numbered directory under `inputs`.
 
-use super::follow::note;
-use super::report::{entries, items, text};
+use super::report::{entries, items, note, text};
 use super::{Server, files, item_path};
 use clap::Args;
 use cli::process::logs::print;

@@ -1,7 +1,7 @@
 //! The file options of `submit`, the upload of inputs, and `scheduler fetch`.
 
-use super::follow::note;
 use super::lookup::{Wanted, with_id};
+use super::report::note;
 use super::{RequestError, Server, job_path, read_json, wait};
 use crate::cluster::split_url;
 use clap::Args;

@@ -1,9 +1,9 @@
 //! Streams the output of a running job by polling for the bytes after the last known offsets.
 
 use super::output::{Position, Printer, report_missing};
+use super::report::note;
 use super::{POLL_INTERVAL, RequestError, Server, exit_status, job_path, unreachable_error};
 use serde_json::Value;
-use std::io::Write as _;
 
 /// Failed requests are retried, because some fail while the leader changes. The command gives up after this many retries in a row.
 const FAILURES_MAX: u32 = 100;
@@ -20,11 +20,6 @@ impl Followed {
     fn start_of(attempt: u64) -> Self {
         Self { position: Position::start_of(attempt), printer: Printer::default(), is_missing: false }
     }
-}
-
-/// Prints a note to standard error, in brackets to distinguish it from the job's output. Write errors are ignored.
-pub(super) fn note(text: &str) {
-    let _ = writeln!(std::io::stderr(), "[{text}]");
 }
 
 /// Prints new output and returns the job's state, or `None` if standard output was closed.

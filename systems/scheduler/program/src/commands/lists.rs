@@ -1,8 +1,8 @@
 //! Prints jobs and nodes as tables that fit an 80-column terminal.
 
 use super::Server;
-use super::follow::note;
 use super::pipelines::array_progress;
+use super::report::note;
 use clap::Args;
 use cli::process::logs::print;
 use reactor::ExitError;

@@ -2,7 +2,7 @@
 
 use super::lookup::{Wanted, with_id};
 use super::output::{Position, Printer, report_missing};
-use super::report::items;
+use super::report::{items, note};
 use super::{Server, follow, job_path, read_json};
 use crate::cluster::split_url;
 use clap::Args;
@@ -40,7 +40,7 @@ pub(crate) fn logs(args: &Logs) -> Result<(), ExitError> {
         report_missing(&output);
         // A job that could not start has no output that would explain its failure.
         if output["state"] == "failed" && args.attempt.is_none() {
-            args.server.get(&job_path)?["result"]["why"].as_str().into_iter().for_each(follow::note);
+            args.server.get(&job_path)?["result"]["why"].as_str().into_iter().for_each(note);
         }
         Ok(())
     })

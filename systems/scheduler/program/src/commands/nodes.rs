@@ -1,7 +1,6 @@
 //! `scheduler nodes` and its subcommands, which change the members of a cluster.
 
-use super::follow::note;
-use super::report::items;
+use super::report::{items, note};
 use super::{POLL_INTERVAL, Server, lists, shell_word};
 use crate::cluster::{Entry, parse_entry};
 use clap::{Args, Subcommand};

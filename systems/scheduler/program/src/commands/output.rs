@@ -2,7 +2,7 @@
 //!
 //! A result has only the beginning and the end of a long stream. The rest comes from the job's worker, or from the files of `--keep-output`.
 
-use super::follow::note;
+use super::report::note;
 use super::{RequestError, Server, files, job_path};
 use data_encoding::BASE64;
 use reactor::ExitError;

@@ -1,9 +1,9 @@
 //! The options of `submit` for dependencies and arrays, and the output of a whole array. An array is a job that runs its program once for
 //! each index in a list.
 
-use super::follow::note;
 use super::lookup::expand_prefix;
 use super::output::Printer;
+use super::report::note;
 use super::{Server, exit_status};
 use clap::Args;
 use reactor::ExitError;

@@ -2,10 +2,16 @@
 
 use cli::process::logs::print;
 use serde_json::Value;
+use std::io::Write as _;
 
 /// Prints a reply as JSON, or as the text that `format` returns.
 pub(super) fn print_reply(reply: &Value, as_json: bool, format: impl FnOnce(&Value) -> String) {
     print(&if as_json { format!("{reply:#}\n") } else { format(reply) });
+}
+
+/// Prints a note to standard error, in brackets to distinguish it from the job's output. Write errors are ignored.
+pub(super) fn note(text: &str) {
+    let _ = writeln!(std::io::stderr(), "[{text}]");
 }
 
 pub(super) fn items(list: &Value) -> &[Value] {

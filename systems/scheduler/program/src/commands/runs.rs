@@ -1,10 +1,9 @@
 //! `scheduler run` starts a run, which is one execution of a group of jobs that were stored with `scheduler apply`. `scheduler runs`
 //! lists, shows, cancels and retries runs.
 
-use super::follow::note;
 use super::lists::duration;
 use super::lookup::{Wanted, with_id};
-use super::report::{items, print_reply, table, text, utc};
+use super::report::{items, note, print_reply, table, text, utc};
 use super::submit::check_key;
 use super::{POLL_INTERVAL, RequestError, Server, item_path, list_request};
 use clap::{Args, ValueEnum};

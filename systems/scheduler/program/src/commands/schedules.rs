@@ -1,7 +1,6 @@
 //! `scheduler schedules` lists, shows, pauses, resumes and runs schedules.
 
-use super::follow::note;
-use super::report::{items, print_reply, table, text};
+use super::report::{items, note, print_reply, table, text};
 use super::runs::{self, Outcome};
 use super::{RequestError, Server, item_path, list_request};
 use clap::{Args, ValueEnum};

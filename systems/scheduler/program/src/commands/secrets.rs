@@ -1,7 +1,7 @@
 //! `scheduler secrets` and `scheduler webhook`. Values are read from standard input or a file, because every user of a
 //! machine can see a command line.
 
-use super::follow::note;
+use super::report::note;
 use super::{Server, text_file};
 use clap::{Args, Subcommand};
 use cli::process::logs::print;
