@@ -102,3 +102,12 @@ def test_a_result_whose_middle_was_lost_in_a_restart_fails():
         for words, expected in [("result", 1), ("result --follow", 1), ("logs", 0), ("show", 0)]:
             status, _, stderr = command(node, *words.split(), job)
             assert (status, b"standard output is truncated" in stderr) == (expected, True), words
+
+
+def test_a_job_never_shows_the_output_of_an_expired_job_with_its_key():
+    with Single("--result-ttl=1s", "--drain-timeout=1s") as node:
+        job = node.serve().submit("yes old | head -n 100000", "--key=same")
+        until(lambda: command(node, "show", job)[0] != 0, "the expiry")
+        assert node.submit("seq 100000; sleep 600", "--key=same") == job
+        whole = shell("seq 100000")[1]
+        until(lambda: command(node, "logs", job)[1] == whole, "the second job's own output")

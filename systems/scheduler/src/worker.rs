@@ -283,6 +283,8 @@ impl Worker {
             };
             let launched = probed.and_then(|()| self.launch(job, store, workspaces, cx));
             let attempt = launched.unwrap_or_else(|why| Attempt::failed(&why, cx.now()));
+            // An expired job with the same idempotency key had the same ID.
+            self.whole_outputs.remove(id);
             self.attempts.insert(id, attempt);
             self.events.push(WorkerEvent::Received(id.0));
             self.started += 1;

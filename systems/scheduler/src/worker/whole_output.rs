@@ -65,10 +65,14 @@ impl WholeOutputs {
     fn make_room(&mut self, size: usize) -> bool {
         while self.bytes + size > BYTES_MAX {
             let oldest = self.all.iter().filter_map(|(id, held)| Some((held.ended_at?, *id))).min();
-            let Some(held) = oldest.and_then(|(_, id)| self.all.remove(&id)) else { return false };
-            self.bytes -= held.sizes().sum::<usize>();
+            let Some((_, id)) = oldest else { return false };
+            self.remove(id);
         }
         true
+    }
+
+    pub(super) fn remove(&mut self, id: AttemptId) {
+        self.bytes -= self.all.remove(&id).map_or(0, |held| held.sizes().sum());
     }
 
     /// Drops the output of attempts that have ended, once it has expired or if the result has all of it.
