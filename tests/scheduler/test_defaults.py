@@ -37,9 +37,18 @@ def test_only_jobs_that_need_it_get_a_private_directory(node):
     producer = node.submit("touch made", "--output=made")
     for options in [[], ["--keep-output"], ["--timeout=1h", "--memory-mb=64", "--cpu=1"]]:
         assert node.submit(where, "--wait", *options) == f"{node.home} {node.home}"
-    for option in ["--private-directory", "--array=1", "--input=input", "--output=made", f"--after={producer}"]:
+    failed = node.submit("false", "--output=made")
+    prerequisites = [f"--after={producer}", f"--after-any={failed}"]
+    for option in ["--private-directory", "--array=1", "--input=input", "--output=made", *prerequisites]:
         directory, temporary = node.submit(f"{where}; touch made", "--wait", option).split()
         assert directory == temporary != str(node.home), option
+
+
+@pytest.mark.parametrize("limit", ["", "memory-mb = 64"])
+def test_a_job_with_like_cron_and_no_directory_keeps_its_file(node, limit):
+    node.apply(f"[job.a]\ncommand = 'seq 3 > orders.sql'\nlike-cron = true\n{limit}")
+    node.run("run", "--wait", "a")
+    assert (node.home / "orders.sql").read_text() == "1\n2\n3\n"
 
 
 @pytest.mark.parametrize("home", ["data", "missing"])

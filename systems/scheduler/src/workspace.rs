@@ -52,10 +52,12 @@ impl Workspaces {
         self.all.is_empty()
     }
 
-    /// Whether a job receives files or declares outputs.
+    /// Whether a job has inputs, or whether it or a prerequisite declares outputs. A prerequisite counts even if it has failed and
+    /// passes on no files, so that the job's directory does not depend on the outcome.
     pub(crate) fn has_files(job: &Job, store: &JobStore) -> bool {
-        let options = job.spec.options();
-        !options.outputs.is_empty() || !sources::of(job, &options, store).is_empty()
+        let prerequisites = job.prerequisites().filter_map(|each| store.job(each.id));
+        job.spec.options().inputs.is_some()
+            || prerequisites.chain([job]).any(|each| !each.spec.options().outputs.is_empty())
     }
 
     /// Creates a workspace for a job's latest attempt, if the job needs a workspace. Returns whether the attempt may be launched.

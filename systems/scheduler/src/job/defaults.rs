@@ -54,10 +54,7 @@ impl Restriction {
 
 /// Writes the defaults of release 0.1.6 into the JSON of a job, so that the job keeps them when it is stored again.
 pub fn add_earlier_defaults(job: &mut Value) {
-    // An imported job names its limits and its directory.
-    let Some(fields) = job.as_object_mut().filter(|job| job.get("like_cron") != Some(&json!(true))) else {
-        return;
-    };
+    let Some(fields) = job.as_object_mut() else { return };
     for each in Restriction::ALL {
         fields.entry(each.field()).or_insert_with(|| each.earlier_default());
     }

@@ -47,10 +47,14 @@ impl Worker {
         let is_private = job.spec.has(Restriction::PrivateDirectory)
             || job.spec.is_element()
             || Workspaces::has_files(job, store);
-        let account = self.account.as_ref().filter(|_| !is_private && !job.spec.is_imported());
-        if let Some(account) = account {
-            use_account(account, &mut command);
+        if let Some(account) = self.account.as_ref().filter(|_| !is_private) {
+            start_at_home(account, &mut command);
+            // An imported job gets the rest from its proxy.
+            if !job.spec.is_imported() {
+                use_account(account, &mut command);
+            }
         }
+        let leaves_processes = command.sandbox.leaves_descendants;
         workspaces.adapt((job.id, job.attempt), &mut command)?;
         let cron = self.cron.as_ref().filter(|_| store.has_level(2));
         let request = cron.and_then(|cron| cron.adapt(&job.spec, cron.console(job, store), &mut command));
@@ -63,7 +67,7 @@ impl Worker {
             .unwrap_or(Duration::MAX);
         let grace = if request.is_some() { options.grace().max(PROXY_GRACE_MIN) } else { options.grace() };
         let mut attempt = Attempt::new(Some(process), timeout, grace, mask, cx.now());
-        attempt.leaves_processes = account.is_some();
+        attempt.leaves_processes = leaves_processes;
         attempt.proxy = request.as_ref().map(Proxy::new);
         if store.has_level(2) && job.spec.is_imported() && !attempt.outlives_node() {
             self.confined.insert((job.id, job.attempt));
@@ -72,11 +76,15 @@ impl Worker {
     }
 }
 
-/// Makes a command run as under cron: in the home directory, with the machine's temporary directory, and free to leave processes behind.
-fn use_account(account: &Account, command: &mut Command) {
+/// Makes a command start in the home directory, unless it has a working directory.
+fn start_at_home(account: &Account, command: &mut Command) {
     let has_own_home = command.user.is_some() || command.variable("HOME").is_some();
     let directory = if has_own_home { "~" } else { &account.directory };
     command.sandbox.working_directory.get_or_insert_with(|| directory.into());
+}
+
+/// Gives a command the variables that cron would set and the machine's temporary directory, and lets it leave processes behind.
+fn use_account(account: &Account, command: &mut Command) {
     command.sandbox.leaves_descendants = true;
     for (name, value) in &account.variables {
         let (name, value) = (name.as_str(), value.as_str());
