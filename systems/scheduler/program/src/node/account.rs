@@ -3,7 +3,6 @@
 use super::NodeOptions;
 use crate::cron::machine_variables;
 use cli::process::logs::{self, Level};
-use cli::process::temporary::SHARED_MEMORY;
 use nix::unistd::{User, geteuid};
 use scheduler::Account;
 use std::collections::BTreeMap;
@@ -12,17 +11,19 @@ use std::path::{Path, PathBuf};
 /// The variables that jobs inherit from the node, in preference to those of the machine.
 const INHERITED: [&str; 3] = ["PATH", "HOME", "LANG"];
 
-/// `jobs_folder` holds the private directories of jobs, and is in the node's temporary directory if that is writable.
+/// `jobs_folder` holds the private directories of jobs, and is in the node's temporary directory if that is writable. Otherwise it
+/// is in the data directory, and serves as the jobs' `TMPDIR` itself.
 pub(super) fn of_node(args: &NodeOptions, jobs_folder: &Path) -> Account {
     let user = User::from_uid(geteuid()).ok().flatten();
     let home = std::env::var_os("HOME").map(PathBuf::from).or_else(|| Some(user.as_ref()?.dir.clone()));
     // The data directory of `scheduler up` contains those of its nodes.
     let data = args.hide.first().or(args.common.data.as_ref()).and_then(|data| data.canonicalize().ok());
     let temporary =
-        jobs_folder.parent().and_then(|path| usable(path, data.as_deref())).unwrap_or(SHARED_MEMORY);
+        jobs_folder.parent().and_then(|path| usable(path, data.as_deref())).or(jobs_folder.to_str());
     // Cron sets no `TMPDIR`, but a script that expects one would then write to `/`.
-    let mut variables =
-        BTreeMap::from([("SHELL".to_owned(), "/bin/sh".to_owned()), ("TMPDIR".into(), temporary.into())]);
+    let mut variables: BTreeMap<_, _> =
+        temporary.map(|path| ("TMPDIR".into(), path.into())).into_iter().collect();
+    variables.insert("SHELL".to_owned(), "/bin/sh".to_owned());
     for (name, value) in machine_variables() {
         let is_inherited =
             name == "HOME" || (INHERITED.contains(&&*name) && std::env::var_os(&name).is_some());
