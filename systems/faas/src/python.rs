@@ -62,10 +62,10 @@ macro_rules! client {
 /// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
     app app_connections app_eager app_periodic app_result
-    app_progress argument_text celery_options next_ids running
+    app_progress app_settings argument_text celery_options next_ids running
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
     generators groups initializer inner_imports inspection kinds manifest mapping modules names nested notebook open_maps outcomes pickler
-    pickling pool_errors progress registration states task_ids tasks tls tracking unchanged uncopyable variables
+    pickling pool_errors progress registration status_requests task_ids tasks tls tracking unchanged uncopyable variables
 };
 
 /// The environment variable that passes the source to Python. A command-line argument would clutter the process list.

@@ -23,7 +23,8 @@ from .app_connections import Connections
 from .app_eager import EagerWorker, is_on
 from .app_periodic import PeriodicTask, checked_schedule
 from .app_result import TaskResult
-from .celery_options import DEFAULT_QUEUE, check_attribute, countdown_of
+from .app_settings import DEFAULT_QUEUE, Settings, imported, is_setting
+from .celery_options import countdown_of
 from .client import URL
 from .connection import sentence
 from .errors import NoServiceError, NotFoundError, PicklingError, ServiceError, TlsError
@@ -67,7 +68,7 @@ class App:
         *,
         include: Iterable[str] = (),
         outage_timeout: float = 5.0,
-        timezone: str = "UTC",
+        timezone: str | None = None,
         task_always_eager: bool | None = None,
         task_eager_propagates: bool | None = None,
         show_arguments: bool = True,
@@ -81,8 +82,10 @@ class App:
         self.periodic_tasks: dict[str, PeriodicTask] = {}
         self.process_hooks: list[Callable[[], object]] = []
         self.task_contexts: list[Callable[[], contextlib.AbstractContextManager[Any]]] = []
-        self.timezone = timezone
-        self.task_always_eager, self.task_eager_propagates = task_always_eager, task_eager_propagates
+        self.conf = Settings({})
+        given = {"timezone": timezone, "task_always_eager": task_always_eager}
+        given["task_eager_propagates"] = task_eager_propagates
+        self.conf.update({name: value for name, value in given.items() if value is not None})
         self._eager = EagerWorker()
         service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
         self._connections = Connections(service)
@@ -102,10 +105,20 @@ class App:
 
     if not TYPE_CHECKING:  # Type checkers would otherwise accept any attribute.
 
+        def __getattr__(self, name):
+            if name == "timezone" or is_setting(name):
+                return self.conf[name]
+            raise AttributeError(f"an App has no attribute {name}")
+
         def __setattr__(self, name, value):
-            if not hasattr(type(self), name):  # A subclass may implement one of Celery's settings.
-                check_attribute(name)
-            super().__setattr__(name, value)
+            if (name == "timezone" or is_setting(name)) and not hasattr(type(self), name):
+                self.conf[name] = value
+            else:
+                super().__setattr__(name, value)
+
+    def config_from_object(self, obj: object, *, namespace: str | None = None) -> None:
+        """Takes the settings from an object, a mapping, or a name such as "django.conf:settings", at their first use."""
+        self.conf._set_source(lambda: imported(obj), namespace)
 
     @overload
     def task(self, function: Callable[..., T], *, name: str | None = None, **options: Any) -> Task[T]: ...
@@ -177,7 +190,7 @@ class App:
         return TaskResult(task_id, self._connections, self._outage_timeout, is_verified=False)
 
     def _is_eager(self) -> bool:
-        return is_on(self.task_always_eager, "RINGWISE_TASK_ALWAYS_EAGER")
+        return is_on(self.conf.task_always_eager, "RINGWISE_TASK_ALWAYS_EAGER")
 
     def _submit(self, registration: str, call: dict[str, Any]) -> None:
         known = self._function_ids.get(registration)
@@ -304,7 +317,7 @@ class Task(RunningTask, Generic[T]):
         result = app._eager.run(app, self, task_ids.parse(task_id or uuid.uuid4()), self._payload(args, kwargs))
         if not app._is_eager():  # A long-running process must not accumulate results and tracebacks.
             app._eager.results.pop(result.id, None)
-        throw = app.task_eager_propagates if throw is None else throw
+        throw = app.conf.task_eager_propagates if throw is None else throw
         if result.error is not None and is_on(throw, "RINGWISE_TASK_EAGER_PROPAGATES"):
             raise result.error
         return result

@@ -30,7 +30,7 @@ class PeriodicTask(NamedTuple):
             "app": app.name,
             "name": self.name,
             "schedule": self.schedule,
-            "timezone": str(self.timezone or app.timezone),
+            "timezone": str(self.timezone or app.conf.timezone or "UTC"),
             "registration": registration,
             "call": call,
         }

@@ -10,8 +10,6 @@ from typing import Any
 SECONDS_MAX = 365 * 24 * 3600
 # Unless a task has its own `timeout`, it has this long to clean up after its soft time limit.
 CLEAN_UP_SECONDS = 60
-# The queue in which Celery puts the tasks that name none.
-DEFAULT_QUEUE = "celery"
 
 # These options describe what the service always does, so only the value True is accepted.
 ALWAYS_TRUE = {
@@ -33,28 +31,6 @@ REPLACEMENTS = {
     "routing_key": "use queue=",
     "serializer": "remove it, because arguments and results are always pickled",
     "throws": "add a filter to the logger ringwise.task, and use Sentry's ignore_errors",
-}
-# The advice for the settings that `App` refuses as attributes. Programs may have their own attributes, so this omits
-# names that are common outside Celery, such as `imports` and `worker_pool`.
-SETTINGS = {
-    "use app.add_periodic_task()": "beat_schedule beat_scheduler beat_schedule_filename beat_max_loop_interval",
-    "use App(timezone=...)": "enable_utc",
-    "use App(url=..., outage_timeout=...)": """broker_url broker_read_url broker_write_url broker_transport_options
-        broker_use_ssl broker_pool_limit broker_heartbeat broker_connection_timeout broker_connection_retry
-        broker_connection_retry_on_startup broker_connection_max_retries task_publish_retry
-        task_publish_retry_policy""",
-    "use the service's --store and --result-ttl": """result_backend result_backend_transport_options result_expires
-        result_extended result_persistent task_ignore_result task_store_errors_even_if_ignored""",
-    "remove it, because arguments and results are always pickled": """accept_content result_accept_content
-        task_serializer result_serializer task_compression result_compression""",
-    "pass the option to @app.task": """task_routes task_queues task_default_queue task_default_exchange
-        task_default_routing_key task_default_priority task_default_rate_limit task_annotations task_time_limit
-        task_soft_time_limit task_acks_late task_reject_on_worker_lost task_track_started""",
-    "see the options of `faas worker`": """worker_concurrency worker_prefetch_multiplier worker_max_tasks_per_child
-        worker_max_memory_per_child""",
-    "remove it": """task_acks_on_failure_or_timeout task_create_missing_queues task_queue_max_priority
-        task_send_sent_event task_store_eager_result worker_send_task_events worker_disable_rate_limits
-        worker_hijack_root_logger worker_redirect_stdouts worker_log_format worker_task_log_format""",
 }
 
 
@@ -128,13 +104,6 @@ class CeleryOptions:
 
 
 DEFINITION = frozenset(CeleryOptions.__annotations__)
-
-
-def check_attribute(name: str) -> None:
-    """Refuses a setting of Celery as an attribute of an `App`, where it would have no effect."""
-    for advice, names in SETTINGS.items():
-        if name in names.split():
-            raise AttributeError(f"an App does not support Celery's setting {name}: {advice}")
 
 
 def countdown_of(eta: datetime.datetime | None, countdown: float | None) -> float | None:

@@ -64,3 +64,7 @@ class MaxRetriesExceededError(Exception):
 
 class SoftTimeLimitExceeded(Exception):
     """Raised in a task that has run for its `soft_time_limit`. The task may catch it, and clean up or return."""
+
+
+class ImproperlyConfigured(Exception):
+    """An application has a setting of Celery that `faas` cannot apply. The message names the replacement."""

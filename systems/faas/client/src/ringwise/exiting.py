@@ -13,7 +13,7 @@ from typing import Any
 from . import nested
 from .futures import TaskFuture
 from .inspection import STAGES_MAX
-from .states import States
+from .status_requests import States
 
 # How long the exit waits for futures without callbacks after `shutdown(wait=False)`.
 UNOBSERVED_SECONDS_MAX = 5.0

@@ -22,7 +22,7 @@ from .futures import Owner, TaskFuture
 from .mapping import Calls
 from .open_maps import OpenMaps
 from .outcomes import fail
-from .states import States
+from .status_requests import States
 from .tasks import SENDS_MAX, Cancellations, Results, Submissions
 
 # How long cancellation waits for the service to confirm.
