@@ -15,21 +15,33 @@ from typing import Any
 CLIENT_VERSION_MIN = (0, 1, 6)
 
 
-def load(target: str) -> Any:
-    """Returns the `ringwise.App` at MODULE or MODULE:NAME, with all of its tasks."""
+def load(target: str, log_level: str | None) -> tuple[Any, dict[str, Any]]:
+    """Returns the `ringwise.App` at MODULE or MODULE:NAME with all of its tasks, and its settings for the worker.
+
+    With a `log_level`, it also starts the application, which then expects its processes to be forked.
+    """
     # The module may import models, or it may be the one that chooses Django's settings.
     has_django = set_up_django()
     app = find(target)
     has_django = has_django or set_up_django()
+    app.set_current()  # An import may create another application.
     for name in app.include:
         importlib.import_module(name)
     if has_django:
         importlib.import_module("django.utils.module_loading").autodiscover_modules("tasks")
+    settings = notify(app, "load") or {}
+    if log_level:
+        notify(app, "start", log_level)
+    if has_django:
         close_django_connections()
-        warn_of_celery_settings()
         app.task_contexts.insert(0, FreshDjangoConnections().around_task)
-    app.set_current()  # An import or a task may create another application.
-    return app
+    app.set_current()
+    return app, settings
+
+
+def notify(app: Any, event: str, *args: Any) -> Any:
+    """Calls a method of the client's `app_worker.Worker`, which the package of release 0.1.6 does not have."""
+    return getattr(app._worker, event)(*args) if hasattr(app, "_worker") else None
 
 
 def periodic_tasks(app: Any) -> list[dict[str, Any]]:
@@ -62,14 +74,6 @@ def set_up_django() -> bool:
     return True
 
 
-def warn_of_celery_settings() -> None:
-    """Names the settings that have no effect, because a forgotten CELERY_BEAT_SCHEDULE would silently never run."""
-    settings = importlib.import_module("django.conf").settings
-    if names := ", ".join(name for name in dir(settings) if name.startswith("CELERY")):
-        advice = "move schedules to app.add_periodic_task, and the options of tasks to @app.task"
-        print(f"warning: faas ignores the settings {names}: {advice}", file=sys.stderr, flush=True)
-
-
 def close_django_connections() -> None:
     """Closes the connections that imports have opened, because all slots would share them."""
     for connection in importlib.import_module("django.db").connections.all():
@@ -80,10 +84,11 @@ def close_django_connections() -> None:
 
 
 class FreshDjangoConnections:
-    """Drops broken and expired database connections around a task, as Django does around a request."""
+    """Drops broken and expired database connections around a task, and closes the caches after it, as Django does around a request."""
 
     def __init__(self) -> None:
         self.database = importlib.import_module("django.db")
+        self.caches = importlib.import_module("django.core.cache")
         self.has_other_threads = False
         importlib.import_module("django.db.backends.signals").connection_created.connect(self.on_connection)
 
@@ -97,6 +102,7 @@ class FreshDjangoConnections:
             yield
         finally:
             self.refresh()
+            self.caches.close_caches()
 
     def refresh(self) -> None:
         if self.has_other_threads:

@@ -22,15 +22,22 @@ PAUSE_SECONDS = 60.0
 paused_until = 0.0
 
 
-def report(name: str, task_id: str, message: str, error: BaseException | None, countdown: float | None) -> None:
+def report(
+    name: str,
+    task_id: str,
+    message: str,
+    error: BaseException | None,
+    countdown: float | None,
+    is_expected: bool = False,
+) -> None:
     """Logs a failed attempt. `countdown` is set if the task has requested a retry."""
     # The logger is created late, because `dictConfig` disables the loggers that already exist.
     logger = logging.getLogger("ringwise.task")
     extra = {"task_name": name, "task_id": task_id}
     event = "failed" if countdown is None else f"is retried in {countdown:g} s"
-    if error is None and countdown is not None:
+    if is_expected or (error is None and countdown is not None):
         with contextlib.suppress(Exception):  # A broken handler must not replace the task's result.
-            logger.info("Task %s[%s] %s", name, task_id, event, extra=extra)
+            logger.info("Task %s[%s] %s: %s", name, task_id, event, message, extra=extra)
         return
     error = RuntimeError(message) if error is None else error
     info = type(error), error, without_ours(error.__traceback__)
@@ -48,10 +55,10 @@ def report_ended_process(name: str, task_id: str, kind: str, message: str) -> No
     report(name, task_id, f"{kind}: {message}", getattr(builtins, kind)(message), None)
 
 
-def flush() -> None:
+def flush(is_last: bool = False) -> None:
     """Delivers buffered records. The worker may kill a process at any time after it has reported its task."""
     global paused_until
-    waits = time.monotonic() >= paused_until
+    waits = is_last or time.monotonic() >= paused_until
     until = time.monotonic() + (FLUSH_SECONDS_MAX if waits else 0)
     # A handler may write to an older one, so this uses the order of `logging.shutdown`.
     for reference in reversed(vars(logging)["_handlerList"]):

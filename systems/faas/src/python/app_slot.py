@@ -10,9 +10,11 @@ import pickle
 import socket
 import sys
 import time
-from typing import Any
+import traceback
+from typing import Any, NamedTuple
 
-from . import app_log, app_sentry, records
+from . import app_log, app_sentry, inputs, records
+from .app_loader import notify
 from .app_progress import ProgressFile
 from .environment import Environment
 from .exception_classes import classes_prefix, retry_prefix
@@ -28,6 +30,13 @@ from .soft_limit import SoftLimit
 RUNS_ATTEMPTS = True  # The client of release 0.1.6 refuses a worker without this name.
 
 
+class Outcome(NamedTuple):
+    ended: Ended
+    error: BaseException | None = None  # The exception to log.
+    countdown: float | None = None  # The delay of the retry that the task has requested.
+    is_expected: bool = False  # Whether the exception is no error, as with the option `throws`.
+
+
 class AppSlot:
     def __init__(self, config: dict[str, Any], app: Any, output: OutputFile) -> None:
         self.config, self.app, self.pid = config, app, os.getpid()
@@ -38,16 +47,29 @@ class AppSlot:
 
     def serve(self, launch: int, secret: bytes, recalls: Recalls, unlogged: list[list[str]]) -> None:
         show_name(f"slot {launch}")
+        notify(self.app, "start_process")
         for hook in self.app.process_hooks:
             self.finished(hook())
         for name, task_id, kind, message in unlogged:  # The hooks may have set up the logging.
             with app_sentry.task_scope(name, task_id):
                 app_log.report_ended_process(name, task_id, kind, message)
+                try:
+                    notify(self.app, "report_lost", name, task_id, kind, message)
+                except Exception:
+                    traceback.print_exc()
         conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         conn.settimeout(None)  # The application may have set a default timeout.
         conn.connect(self.config["socket"])
         os.register_at_fork(after_in_child=conn.close)
         conn.sendall(records.hello(launch, secret))
+        with contextlib.suppress(ConnectionError):
+            self.run_tasks(conn, recalls)
+        notify(self.app, "end_process")
+        app_log.flush(is_last=True)
+        os._exit(0)
+
+    def run_tasks(self, conn: socket.socket, recalls: Recalls) -> None:
+        """Returns when the worker closes the connection, in order to replace or stop this process."""
         received = records.received(conn)
         for record in received:
             task = records.task_of(record, received)
@@ -56,7 +78,6 @@ class AppSlot:
                 if os.getpid() != self.pid:  # The task has forked, and its child has returned too.
                     os._exit(ended.outcome)
                 records.send_report(conn, task, ended, 0, b"")
-        os._exit(0)
 
     def run(self, task: Task) -> Ended:
         if task.flags & records.FORGET_OTHERS:
@@ -71,47 +92,55 @@ class AppSlot:
             return self.call_and_log(task, task_id, name)
 
     def call_and_log(self, task: Task, task_id: str, name: str) -> Ended:
-        ended, error, countdown = self.call(task, task_id, name)
+        ended, error, countdown, is_expected = self.call(task, task_id, name)
         if len(ended.value) > self.config["result"]:
             message = f"the result has {len(ended.value)} bytes; {self.config['result']} are allowed, which is fixed"
-            ended, countdown = failure(RESULT, message, ended.ran_ns, ValueError), None
+            ended, countdown, is_expected = failure(RESULT, message, ended.ran_ns, ValueError), None, False
         if os.getpid() == self.pid:
             self.progress.end_task()
             if ended.outcome == FAILED:
-                app_log.report(name, task_id, ended.message, error, countdown)
+                app_log.report(name, task_id, ended.message, error, countdown, is_expected)
         return ended
 
-    def call(self, task: Task, task_id: str, name: str) -> tuple[Ended, BaseException | None, float | None]:
-        """Returns the outcome of an attempt, the exception to log, and the delay of the retry that it has requested."""
+    def call(self, task: Task, task_id: str, name: str) -> Outcome:
         if name not in self.app.tasks:
-            return failure(FUNCTION, f"{name} was removed after the worker had started: restart the worker"), None, None
+            return Outcome(failure(FUNCTION, f"{name} was removed after the worker had started: restart the worker"))
         function = self.app.tasks[name]
-        value = attempt = limit = None
+        attempt = limit = None
         begun = time.perf_counter_ns()
         try:
             with contextlib.ExitStack() as contexts:
                 for context in self.app.task_contexts:
                     contexts.enter_context(context())
-                args, kwargs = load_arguments(task.payload)
+                args, kwargs = self.arguments(task)
                 publish = functools.partial(self.publish, task, function)
                 attempt = function._attempt(task_id, task.retried, args, kwargs, publish)
                 contexts.enter_context(attempt)
-                if function.soft_time_limit:
-                    limit = SoftLimit(function.soft_time_limit, function.SoftTimeLimitExceeded)
+                # The attempts of release 0.1.6 lack the attributes that this method reads with `getattr`.
+                if seconds := getattr(attempt, "soft_time_limit", function.soft_time_limit):
+                    limit = SoftLimit(seconds, function.SoftTimeLimitExceeded)
                     contexts.enter_context(limit)
-                value = self.finished(function(*args, **kwargs), limit)
+                attempt.value = self.finished(function(*attempt.request.args, **attempt.request.kwargs), limit)
             if attempt and attempt.retry:  # One of the application's contexts has suppressed it.
                 raise attempt.retry
         except Unloadable as error:
-            return failure(ARGUMENTS, f"the arguments cannot be loaded: {error}", mark="broken"), error, None
+            return Outcome(failure(ARGUMENTS, f"the arguments cannot be loaded: {error}"), error)
         except BaseException as error:
-            ran_ns = time.perf_counter_ns() - begun
+            ran_ns, is_expected = time.perf_counter_ns() - begun, getattr(attempt, "is_expected", False)
             if not (attempt and attempt.retry):
-                return raised(error, classes_prefix(error), ran_ns), error, None
-            countdown = attempt.retry.countdown
+                return Outcome(raised(error, classes_prefix(error), ran_ns), error, None, is_expected)
+            countdown, payload = attempt.retry.countdown, getattr(attempt, "retry_payload", None)
             cause = (error.exc or error.__context__) if error is attempt.retry else error
-            return raised(cause or error, retry_prefix(countdown), ran_ns), cause, countdown
-        return completed(value, time.perf_counter_ns() - begun), None, None
+            is_changed = payload and task.payload[: len(payload)] != payload
+            prefix = retry_prefix(countdown, payload if is_changed else None)
+            return Outcome(raised(cause or error, prefix, ran_ns), cause, countdown, is_expected)
+        return Outcome(completed(getattr(attempt, "value", None), time.perf_counter_ns() - begun))
+
+    def arguments(self, task: Task) -> tuple[Any, Any]:
+        if not task.inputs:
+            return load_arguments(task.payload)
+        folder = os.path.join(self.config["directory"], "data")
+        return load_arguments(task.payload, lambda _: inputs.Reader(task, folder).load())
 
     def publish(self, task: Task, function: Any, state: str, meta: Any) -> None:
         self.progress.write(task.id, function._encode_progress(state, meta))

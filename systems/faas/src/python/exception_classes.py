@@ -17,9 +17,12 @@ def classes_prefix(error: BaseException) -> bytes:
     return prefix(text.encode("utf-8", "replace")[:NAMES_BYTES_MAX])
 
 
-def retry_prefix(countdown: float) -> bytes:
-    """Like `classes_prefix`, but requests a retry after `countdown` seconds. Only an application may do that."""
-    return prefix(b"retry %d" % round(countdown * 1000))
+def retry_prefix(countdown: float, payload: bytes | None) -> bytes:
+    """Like `classes_prefix`, but requests a retry after `countdown` seconds, optionally with other arguments.
+
+    Only an application may do that.
+    """
+    return prefix(b"retry %d" % round(countdown * 1000)) + (prefix(payload) if payload else b"")
 
 
 def prefix(names: bytes) -> bytes:

@@ -19,7 +19,7 @@ TRACEBACK_MAX = 16 * 1024
 OURS = "<ringwise_slot/"
 LOOP = os.path.dirname(os.__file__) + "/asyncio/"
 # The modules whose frames lie between a slot and an application's task, or raise its exception again after a retry.
-CALLERS = ("ringwise.app", "ringwise.running", "contextlib")
+CALLERS = ("ringwise.app", "ringwise.app_attempt", "ringwise.app_task", "ringwise.running", "contextlib")
 
 
 class Print(io.FileIO):

@@ -39,7 +39,7 @@ import traceback
 import types
 from typing import Any
 
-from . import account, app_loader, pickling, processes, termination
+from . import account, app_loader, app_log, pickling, processes, termination
 from .app_slot import AppSlot
 from .live_output import OutputFile
 from .nested import RELAY
@@ -56,6 +56,7 @@ LINE_MAX = 4000  # Event lines are cut to this length, so that writing a line to
 # The original stdin and stdout are moved to these descriptors, so that preloaded modules do not use them.
 COMMANDS, EVENTS = 502, 503
 READ = 64 * 1024
+APP_EXIT_SECONDS_MAX = 10  # How long the receivers of an application's `worker_shutdown` may run.
 OUTPUT_PER_LINE = 2880  # The bytes of output per event line. In base64, they still fit into `LINE_MAX`.
 UNSAFE_TO_FORK = (
     "a module of --preload has started a thread, which slots do not inherit, or opened a connection, which all slots "
@@ -209,6 +210,11 @@ class Zygote:
     def end(self) -> None:
         for pid in self.launches:
             end_group(pid)
+        if self.app:
+            signal.signal(signal.SIGALRM, signal.SIG_DFL)
+            signal.alarm(APP_EXIT_SECONDS_MAX)
+            app_loader.notify(self.app, "end")
+            app_log.flush()
         os._exit(0)
 
 
@@ -264,7 +270,7 @@ def serve_app(config: dict[str, Any]) -> None:
     """Runs the zygote of `faas worker --app`. With the setting `describe`, only lists the application's tasks."""
     reset_interpreter([os.getcwd(), *config["pythonpath"]])
     try:
-        app = app_loader.load(config["app"])
+        app, settings = app_loader.load(config["app"], config.get("log_level"))
         periodic = app_loader.periodic_tasks(app)
     except BaseException as error:
         traceback.print_exc()
@@ -272,7 +278,9 @@ def serve_app(config: dict[str, Any]) -> None:
         os._exit(3)
     if config.get("describe"):
         with open(EVENTS, "w") as events:
-            print(json.dumps({"name": app.name, "tasks": list(app.tasks), "periodic": periodic}), file=events)
+            print(
+                json.dumps({"name": app.name, "tasks": list(app.tasks), "periodic": periodic, **settings}), file=events
+            )
         os._exit(0)
     gc.collect()
     gc.freeze()

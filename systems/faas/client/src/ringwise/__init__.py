@@ -10,9 +10,14 @@
 A web application or another deployed program uses `App` instead, which works like Celery.
 """
 
+from . import exceptions, result, signals, states
 from ._version import __version__
-from .app import App, Task, shared_task
+from .app import App, Celery
+from .app_current import current_app
+from .app_registry import shared_task
 from .app_result import TaskResult
+from .app_task import Task
+from .canvas import Signature, chain, chord, group, maybe_signature, signature, subtask
 from .client import Client
 from .errors import (
     MaxRetriesExceededError,
@@ -31,9 +36,11 @@ from .function import Function
 from .futures import TaskFuture
 from .groups import Group
 from .running import current_task
+from .task_ids import random_id as uuid
 
 __all__ = [
     "App",
+    "Celery",
     "Client",
     "Function",
     "Group",
@@ -45,6 +52,7 @@ __all__ = [
     "RemoteTraceback",
     "Retry",
     "ServiceError",
+    "Signature",
     "SoftTimeLimitExceeded",
     "Task",
     "TaskFuture",
@@ -52,6 +60,18 @@ __all__ = [
     "TlsError",
     "TokenError",
     "__version__",
+    "chain",
+    "chord",
+    "current_app",
     "current_task",
+    "exceptions",
+    "group",
+    "maybe_signature",
+    "result",
     "shared_task",
+    "signals",
+    "signature",
+    "states",
+    "subtask",
+    "uuid",
 ]

@@ -2,47 +2,41 @@
 
 from __future__ import annotations
 
-import collections
 import contextlib
-import copy
 import datetime
 import functools
 import importlib
 import json
 import os
-import pathlib
-import pickle
-import sys
 import uuid
-from collections.abc import Callable, Iterable, Mapping, MutableMapping
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
-from . import argument_text, task_ids
+from . import app_current, app_task, canvas, task_ids
 from .addresses import Service
 from .app_connections import Connections
+from .app_django_results import DjangoResults
 from .app_eager import EagerWorker, is_on
+from .app_group_result import GroupResult
 from .app_periodic import PeriodicTask, checked_schedule
+from .app_registry import Registry, annotate, checked_name, define, importable, new_task
 from .app_result import TaskResult
-from .app_settings import DEFAULT_QUEUE, Settings, imported, is_setting
-from .celery_options import countdown_of
+from .app_settings import DJANGO_RESULTS, Settings, django_settings, imported, is_setting
+from .app_worker import Worker
+from .celery_options import refuse_attribute
 from .client import URL
 from .connection import sentence
-from .errors import NoServiceError, NotFoundError, PicklingError, ServiceError, TlsError
-from .function import TaskOptions
+from .errors import ImproperlyConfigured, NoServiceError, NotFoundError, ServiceError, TlsError
 from .next_ids import NextIds
-from .pickling import text
-from .running import RunningTask
+from .running import current_task
+from .signals import Signal
 
 T = TypeVar("T")
 Hook = TypeVar("Hook", bound="Callable[[], Any]")
 
-PROTOCOL = 5  # The newest pickle protocol that every supported Python reads.
-NAME_BYTES_MAX = 255
-OPTIONS = tuple(name for name in TaskOptions._fields if name != "env")
-
-_shared_tasks: dict[str, Task[Any]] = {}
-_current_app: App | None = None
-_is_current_app_chosen = False
+# The arguments of Celery's class that are settings under another name, and those that have no effect here.
+_ARGUMENTS = {"broker": "broker_url", "backend": "result_backend"}
+_HARMLESS_ARGUMENTS = frozenset({"autofinalize", "fixups"})
 
 
 class App:
@@ -57,8 +51,13 @@ class App:
     `task_eager_propagates`, such a call also raises the task's exception. Both are attributes too. While they are None,
     RINGWISE_TASK_ALWAYS_EAGER and RINGWISE_TASK_EAGER_PROPAGATES apply, from Django's settings or else the environment.
 
-    With `show_arguments=False`, the service's page does not show the arguments of failed tasks.
+    Any other argument is a setting of `conf`. With `show_arguments=False`, the service's page does not show the arguments of failed tasks.
     """
+
+    GroupResult = GroupResult
+    current_task = current_worker_task = current_task
+    _defaults: ClassVar[Mapping[str, Any]] = {}
+    _logs_retries_as_errors = True
 
     def __init__(
         self,
@@ -66,26 +65,31 @@ class App:
         url: str | Iterable[str] | None = None,
         token: str | None = None,
         *,
-        include: Iterable[str] = (),
+        include: Iterable[str] | None = (),
         outage_timeout: float = 5.0,
-        timezone: str | None = None,
-        task_always_eager: bool | None = None,
-        task_eager_propagates: bool | None = None,
         show_arguments: bool = True,
+        task_cls: type[app_task.Task[Any]] | str = app_task.Task,
+        config_source: object = None,
+        namespace: str | None = None,
+        set_as_current: bool = True,
+        **settings: Any,
     ) -> None:
         if not outage_timeout > 0:
             raise ValueError("outage_timeout must be a positive number of seconds")
-        # Workers of any later release read these six attributes. See app_loader.py and app_slot.py of the worker.
-        self.name = _checked_name(_importable(name))
-        self.include = [include] if isinstance(include, str) else list(include)
-        self.tasks: MutableMapping[str, Task[Any]] = collections.ChainMap({}, _shared_tasks)
+        # Workers of any later release read these seven attributes. See app_loader.py and app_slot.py of the worker.
+        self.name = self.main = checked_name(importable(name))
+        self.include = [include] if isinstance(include, str) else list(include or ())
+        self.tasks = Registry()
         self.periodic_tasks: dict[str, PeriodicTask] = {}
         self.process_hooks: list[Callable[[], object]] = []
         self.task_contexts: list[Callable[[], contextlib.AbstractContextManager[Any]]] = []
-        self.conf = Settings({})
-        given = {"timezone": timezone, "task_always_eager": task_always_eager}
-        given["task_eager_propagates"] = task_eager_propagates
-        self.conf.update({name: value for name, value in given.items() if value is not None})
+        self._worker = Worker(self)
+        self.conf, self.namespace, self.finalized = Settings(self._defaults), namespace, False
+        self.on_configure, self.on_after_configure = Signal("on_configure"), Signal("on_after_configure")
+        self.on_after_finalize = Signal("on_after_finalize")
+        self._configure(config_source, settings)
+        self._discoveries: list[Callable[[], None]] = []
+        self._results: DjangoResults | None = None
         self._eager = EagerWorker()
         service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
         self._connections = Connections(service)
@@ -93,9 +97,9 @@ class App:
         self._outage_timeout = outage_timeout
         self._shows_arguments = show_arguments
         self._function_ids: dict[str, str] = {}  # The keys are the bodies of the registrations.
-        global _current_app
-        if not _is_current_app_chosen:
-            _current_app = self
+        if set_as_current and not app_current.is_chosen:
+            app_current.latest = self
+        self.Task = imported(task_cls)
 
     def __repr__(self) -> str:
         return f"<ringwise.App {self.name}>"
@@ -108,7 +112,7 @@ class App:
         def __getattr__(self, name):
             if name == "timezone" or is_setting(name):
                 return self.conf[name]
-            raise AttributeError(f"an App has no attribute {name}")
+            refuse_attribute("an App", name)
 
         def __setattr__(self, name, value):
             if (name == "timezone" or is_setting(name)) and not hasattr(type(self), name):
@@ -116,36 +120,129 @@ class App:
             else:
                 super().__setattr__(name, value)
 
-    def config_from_object(self, obj: object, *, namespace: str | None = None) -> None:
-        """Takes the settings from an object, a mapping, or a name such as "django.conf:settings", at their first use."""
-        self.conf._set_source(lambda: imported(obj), namespace)
+    @property
+    def Task(self) -> type[app_task.Task[Any]]:
+        """The class of the tasks without a `base`. Assigning a subclass also changes the tasks that already exist."""
+        return self._task_class
+
+    @Task.setter
+    def Task(self, base: type[app_task.Task[Any]]) -> None:
+        self._task_class = base
+        for task in self.tasks.values():
+            if (task._app or app_current.latest) is self and not task._has_own_base and type(task).__base__ is not base:
+                task._rebase(base)
+                task._check_definition()
+
+    def config_from_object(
+        self, obj: object, silent: bool = False, force: bool = False, namespace: str | None = None
+    ) -> None:
+        """Takes the settings from an object, a mapping, or a name such as "django.conf:settings", when first needed.
+
+        With `silent`, a module that cannot be imported gives no settings.
+        """
+
+        def load() -> object:
+            with contextlib.suppress(*[ImportError] * silent):
+                return imported(obj)
+            return {}
+
+        self.namespace = namespace or self.namespace
+        self.conf._set_source(load, self.namespace)
+        if force or self.finalized:
+            self.conf._check_all()
+
+    def config_from_envvar(self, variable_name: str, silent: bool = False, force: bool = False) -> None:
+        """Like `config_from_object`, with the name in an environment variable."""
+        if os.environ.get(variable_name):
+            self.config_from_object(os.environ[variable_name], silent, force)
+        elif not silent:
+            raise ImproperlyConfigured(f"the variable {variable_name} must name the module of the settings")
+
+    def autodiscover_tasks(
+        self,
+        packages: Iterable[str] | Callable[[], Iterable[str]] | None = None,
+        related_name: str | None = "tasks",
+        force: bool = False,
+    ) -> None:
+        """Makes workers import the module `related_name` of each package, by default of Django's installed apps.
+
+        With `force`, this process imports them at once.
+        """
+
+        def discover() -> None:
+            names = packages() if callable(packages) else packages
+            if not names and django_settings():
+                names = [config.name for config in imported("django.apps:apps").get_app_configs()]
+            for package in [names] if isinstance(names, str) else names or ():
+                _import_related(package, related_name)
+
+        self._discoveries.append(discover)
+        if force:
+            discover()
+
+    def finalize(self) -> None:
+        """Checks and applies the settings. The first call of a task does this, and so does the start of a worker."""
+        if self.finalized:
+            return
+        self.conf._check_all()
+        self.finalized = True
+        self.on_configure.send(self)
+        self.on_after_configure.send(self, source=self.conf)
+        for task in self.tasks.values() if self.conf.task_annotations else ():
+            annotate(task, self.conf.task_annotations)
+        self.on_after_finalize.send(self)
 
     @overload
-    def task(self, function: Callable[..., T], *, name: str | None = None, **options: Any) -> Task[T]: ...
+    def task(self, function: Callable[..., T], *, name: str | None = None, **options: Any) -> app_task.Task[T]: ...
 
     @overload
-    def task(self, *, name: str | None = None, **options: Any) -> Callable[[Callable[..., T]], Task[T]]: ...
+    def task(self, *, name: str | None = None, **options: Any) -> Callable[[Callable[..., T]], app_task.Task[T]]: ...
 
     def task(self, function: Callable[..., Any] | None = None, *, name: str | None = None, **options: Any) -> Any:
         """Registers a function as `name`, by default MODULE.FUNCTION.
 
-        It takes all `TaskOptions` except `env`, and Celery's options, such as `bind` and `soft_time_limit`.
+        It takes all `TaskOptions` except `env`, and Celery's options, such as `bind`, `base` and `soft_time_limit`.
         """
         if function is None:
             return functools.partial(self.task, name=name, **options)
-        task = _new_task(self, function, name, options, self.tasks)
+        task = new_task(self, function, name, options)
         self.tasks[task.name] = task
         return task
 
+    def register_task(self, task: app_task.Task[T] | type[app_task.Task[T]], **options: Any) -> app_task.Task[T]:
+        """Registers a subclass of `Task` that defines `run`, or an instance of one."""
+        task = task() if isinstance(task, type) else task
+        kind = type(task)
+        task.name = checked_name(getattr(task, "name", None) or f"{importable(kind.__module__)}.{kind.__name__}")
+        task._app, task._has_own_base = self, True
+        define(task, self, options)
+        self.tasks[task.name] = task
+        return task
+
+    def send_task(
+        self, name: str, args: Iterable[Any] | None = None, kwargs: Mapping[str, Any] | None = None, **options: Any
+    ) -> TaskResult[Any]:
+        """Submits a task by its name, which only the workers need to know. It takes the options of `apply_async`."""
+        return self._task_named(name).apply_async(args, kwargs, **options)
+
+    def signature(self, task: Any, *args: Any, **options: Any) -> canvas.Signature:
+        """Returns the signature of a task or its name."""
+        return canvas.signature(task, *args, **{**options, "app": self})
+
     def set_current(self) -> None:
         """Makes this the application to which shared tasks are submitted, even if another is created later."""
-        global _current_app, _is_current_app_chosen
-        _current_app, _is_current_app_chosen = self, True
+        app_current.latest, app_current.is_chosen = self, True
+        self.Task = self.Task
+
+    set_default = set_current
+
+    def now(self) -> datetime.datetime:
+        return datetime.datetime.now(datetime.UTC)
 
     def add_periodic_task(
         self,
         schedule: str | float | datetime.timedelta,
-        task: Task[Any] | str,
+        task: app_task.Task[Any] | str,
         args: Iterable[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
         *,
@@ -158,7 +255,7 @@ class App:
         `schedule` is a cron expression, or an interval in seconds that is counted from 1970. `name` identifies the
         schedule among the workers, and defaults to the task's name. A worker does not start if the schedule is invalid.
         """
-        if isinstance(task, Task):
+        if isinstance(task, app_task.Task):
             options = {**task._overrides, **(options or {})}
             task = task.name
         elif not isinstance(task, str):
@@ -187,7 +284,47 @@ class App:
             return self._eager.results[task_id]
         if self._is_eager():
             raise NotFoundError(f"the task {task_id} has not run in this process, which is in the eager mode")
-        return TaskResult(task_id, self._connections, self._outage_timeout, is_verified=False)
+        return TaskResult._of_call(self, task_id, is_verified=False)
+
+    def AsyncResult(self, task_id: str | uuid.UUID) -> TaskResult[Any]:
+        """Like `result`, but as in Celery, the state of an unknown task is PENDING."""
+        return TaskResult(task_id, app=self)
+
+    def _configure(self, source: object, settings: Mapping[str, Any]) -> None:
+        if source is not None:
+            self.config_from_object(source)
+        for name, value in settings.items():
+            name = _ARGUMENTS.get(name, name)
+            if not (name in _HARMLESS_ARGUMENTS or name in self.conf._defaults or is_setting(name)):
+                raise TypeError(f"an App has no argument {name}: use app.conf for settings, and signals for hooks")
+            if value is not None:
+                self.conf[name] = value
+
+    def _import_tasks(self) -> None:
+        for names in self.conf.imports, self.conf.include:
+            for name in [names] if isinstance(names, str) else names:
+                importlib.import_module(name)
+        for discover in self._discoveries:
+            discover()
+
+    def _task_named(self, name: str) -> app_task.Task[Any]:
+        """Returns the task, or a stand-in for a task that only the workers have."""
+        if name in self.tasks and self.tasks[name].app is self:
+            return self.tasks[name]
+        if self._is_eager():
+            self._import_tasks()
+            return self.tasks[name]
+        task: app_task.Task[Any] = app_task.Task()
+        task._app, task.name, task._is_stand_in = self, checked_name(name), True
+        return task
+
+    def _django_results(self) -> DjangoResults | None:
+        if self._results is None and self.conf.result_backend == DJANGO_RESULTS:
+            self._results = DjangoResults(self.conf)
+        return self._results
+
+    def _prefers_low_priorities(self) -> bool:
+        return False
 
     def _is_eager(self) -> bool:
         return is_on(self.conf.task_always_eager, "RINGWISE_TASK_ALWAYS_EAGER")
@@ -228,180 +365,27 @@ class App:
             )
 
 
-class Task(RunningTask, Generic[T]):
-    """A function of an `App`. Calling it runs it in this process, and `delay` runs it on a worker."""
+class Celery(App):
+    """An `App` with the arguments and the defaults of Celery's class, so that a project changes only its imports.
 
-    def __init__(self, app: App | None, function: Callable[..., T], name: str) -> None:
-        functools.update_wrapper(self, function)
-        self._app, self.function, self.name = app, function, name
-        self._options = TaskOptions()
-        self._overrides: dict[str, Any] = {}  # The arguments of `options`.
-
-    @property
-    def app(self) -> App:
-        """The task's application. For a shared task, it is the current one."""
-        app = self._app or _current_app
-        if app is None:
-            raise RuntimeError(
-                f"the shared task {self.name} needs an App: import the module that creates it, for example in the "
-                "__init__.py of the project"
-            )
-        return app
-
-    def __call__(self, /, *args: Any, **kwargs: Any) -> T:
-        return self.function(*self._arguments(args), **kwargs)
-
-    run = __call__
-
-    def __repr__(self) -> str:
-        return f"<ringwise task {self.name}>"
-
-    def options(self, **options: Any) -> Task[T]:
-        """Returns the same task with other options, as in `send.options(priority=5).delay(3)`."""
-        task = copy.copy(self)
-        task._set_options(options)
-        task._overrides = {**self._overrides, **self._translate(options)}
-        return task
-
-    def submit(self, /, *args: Any, **kwargs: Any) -> TaskResult[T]:
-        """Submits a call, and returns once the service has stored it. Raises ServiceError or PicklingError otherwise.
-
-        After NoServiceError, the task may still run, because only the response may have been lost.
-        """
-        return self.apply_async(args, kwargs)
-
-    delay = submit
-
-    def delay_on_commit(self, /, *args: Any, **kwargs: Any) -> None:
-        """Submits a call when Django's current transaction commits, and not if it is rolled back."""
-        importlib.import_module("django.db.transaction").on_commit(lambda: self.apply_async(args, kwargs))
-
-    def apply_async(
-        self,
-        args: Iterable[Any] | None = None,
-        kwargs: Mapping[str, Any] | None = None,
-        *,
-        countdown: float | None = None,
-        eta: datetime.datetime | None = None,
-        task_id: str | uuid.UUID | None = None,
-        **options: Any,
-    ) -> TaskResult[T]:
-        """Like `submit`, with options. The task starts after `countdown` seconds, or at the time `eta`.
-
-        `task_id` is a UUID. If the service already has that task, the call changes nothing.
-        """
-        countdown = countdown_of(eta, countdown)
-        if countdown is not None:
-            options["delay"] = max(countdown, 0)
-        task, app = self.options(**options) if options else self, self.app
-        if app._is_eager():
-            return task.apply(args, kwargs, task_id=task_id)
-        registration, call = task._request(app, args, kwargs)
-        chosen = app._next_ids.take() if task_id is None else task_ids.parse(task_id)
-        app._submit(registration, {**call, "task_id": chosen})
-        return TaskResult(chosen, app._connections, app._outage_timeout, is_verified=task_id is None)
-
-    def apply(
-        self,
-        args: Iterable[Any] | None = None,
-        kwargs: Mapping[str, Any] | None = None,
-        *,
-        task_id: str | uuid.UUID | None = None,
-        throw: bool | None = None,
-    ) -> TaskResult[T]:
-        """Runs a call in this process as a worker would, with the hooks and retries, but without delays or time limits.
-
-        If the task fails, `throw` decides whether its exception is raised here. It defaults to `task_eager_propagates`.
-        """
-        app = self.app
-        result = app._eager.run(app, self, task_ids.parse(task_id or uuid.uuid4()), self._payload(args, kwargs))
-        if not app._is_eager():  # A long-running process must not accumulate results and tracebacks.
-            app._eager.results.pop(result.id, None)
-        throw = app.conf.task_eager_propagates if throw is None else throw
-        if result.error is not None and is_on(throw, "RINGWISE_TASK_EAGER_PROPAGATES"):
-            raise result.error
-        return result
-
-    def _payload(self, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None) -> bytes:
-        try:
-            return pickle.dumps((tuple(args or ()), dict(kwargs or {})), PROTOCOL)
-        except Exception as error:
-            raise PicklingError(f"the arguments of {self.name} cannot be pickled: {error}") from error
-
-    def _request(
-        self, app: App, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None
-    ) -> tuple[str, dict[str, Any]]:
-        """Returns the body of the function's registration, and the fields of a call except for its IDs."""
-        if app.name not in self._registrations:
-            self._registrations[app.name] = json.dumps({"app": app.name, "name": self.name, **self._settings})
-        args, kwargs = tuple(args or ()), dict(kwargs or {})
-        payload = self._payload(args, kwargs)
-        if app._shows_arguments:
-            payload += argument_text.trailer(args, kwargs)
-        return self._registrations[app.name], {**self._fields, "payload": text(payload)}
-
-    def _set_options(self, options: dict[str, Any]) -> None:
-        options = self._translate(options)
-        if unknown := options.keys() - OPTIONS:
-            raise TypeError(f"a task has no option {min(unknown)}: the options are {', '.join(OPTIONS)}")
-        self._options = self._options.changed_by(TaskOptions(**options))
-        self._options.check()
-        self._fields = self._options.fields()
-        self._settings = self._options.settings()
-        if self._options.queue == DEFAULT_QUEUE:  # Every worker that serves this queue also takes tasks without one.
-            del self._settings["queue"]
-        self._registrations: dict[str, str] = {}  # The keys are the names of applications.
-
-
-@overload
-def shared_task(function: Callable[..., T], *, name: str | None = None, **options: Any) -> Task[T]: ...
-
-
-@overload
-def shared_task(*, name: str | None = None, **options: Any) -> Callable[[Callable[..., T]], Task[T]]: ...
-
-
-def shared_task(function: Callable[..., Any] | None = None, *, name: str | None = None, **options: Any) -> Any:
-    """Like `App.task`, for a module that does not import the application.
-
-    The task belongs to every `App` of the process, and is submitted to the latest one. See `App.set_current`.
+    Values are converted as by JSON, retries are not logged as errors, and with a Redis broker in the settings, the
+    lowest priority runs first. The service is that of RINGWISE_URL.
     """
-    if function is None:
-        return functools.partial(shared_task, name=name, **options)
-    task = _new_task(None, function, name, options, _current_app.tasks if _current_app else _shared_tasks)
-    _shared_tasks[task.name] = task
-    return task
+
+    _defaults: ClassVar[Mapping[str, Any]] = {"task_serializer": "json", "result_serializer": "json"}
+    _logs_retries_as_errors = False
+
+    def __init__(self, main: str | None = None, **options: Any) -> None:
+        super().__init__(main or "celery", **options)
+
+    def _prefers_low_priorities(self) -> bool:
+        return str(os.environ.get("CELERY_BROKER_URL") or self.conf.broker_url).startswith(("redis", "sentinel"))
 
 
-def _new_task(
-    app: App | None,
-    function: Callable[..., T],
-    name: str | None,
-    options: dict[str, Any],
-    others: Mapping[str, Task[Any]],
-) -> Task[T]:
-    task = Task(app, function, _checked_name(name or f"{_importable(function.__module__)}.{function.__name__}"))
-    task._set_options(task._define(options))
-    if _origin(others.get(task.name, function)) != _origin(function):
-        raise ValueError(f"two functions have the task name {task.name}: pass another name=")
-    return task
-
-
-def _importable(module: str) -> str:
-    """Returns the name under which a worker imports a module that this process may have run as a script."""
-    if module not in ("__main__", "__mp_main__"):
-        return module
-    main = sys.modules[module]
-    return main.__spec__.name if main.__spec__ else pathlib.Path(getattr(main, "__file__", module)).stem
-
-
-def _origin(function: Callable[..., Any]) -> tuple[str, object]:
-    """Identifies a function even if its module is executed twice."""
-    function = function.function if isinstance(function, Task) else function
-    return _importable(function.__module__), getattr(function, "__qualname__", function)
-
-
-def _checked_name(name: str) -> str:
-    if not 0 < len(name.encode()) <= NAME_BYTES_MAX:
-        raise ValueError(f"the name {name!r} must have 1 to {NAME_BYTES_MAX} bytes")
-    return name
+def _import_related(package: str, related_name: str | None) -> None:
+    importlib.import_module(package)
+    try:
+        importlib.import_module(f"{package}.{related_name}" if related_name else package)
+    except ModuleNotFoundError as error:
+        if error.name != f"{package}.{related_name}":  # The module exists, but one of its imports has failed.
+            raise

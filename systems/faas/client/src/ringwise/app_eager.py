@@ -13,12 +13,13 @@ import pickle
 import sys
 import traceback
 from collections.abc import Iterator
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
-from . import app_progress
-from .app_result import TaskResult
+from . import app_progress, exceptions, states
+from .app_attempt import Attempt
+from .app_result import Snapshot, TaskResult, failure
+from .app_settings import django_settings
 from .errors import Retry
-from .function import TaskOptions, class_names
 
 T = TypeVar("T")
 
@@ -34,9 +35,7 @@ def is_on(value: bool | None, name: str) -> bool:
     """Returns `value`, or else Django's setting `name`, or else the environment variable `name`."""
     found: object = value
     if found is None:
-        settings = getattr(sys.modules.get("django.conf"), "settings", None)
-        if settings is not None and (settings.configured or os.environ.get("DJANGO_SETTINGS_MODULE")):
-            found = getattr(settings, name, None)
+        found = getattr(django_settings(), name, None)
     if found is None:
         found = os.environ.get(name)
     if not found or not isinstance(found, str):
@@ -57,35 +56,24 @@ class EagerResult(TaskResult[T]):
         self.progress: list[tuple[str, Any]] = []
         """The `state` and `meta` of each call of `update_state`."""
 
-    def status(self) -> dict[str, Any]:
-        state = "FAILED" if self.error is not None else "RUNNING" if self.pickled is None else "COMPLETED"
-        return {"task_id": self.id, "status": state, "attempts": self.attempts}
-
-    def get(self, timeout: float | None = None) -> T:
-        if self.error is not None:
-            raise self.error
-        if self.pickled is None:
-            raise concurrent.futures.TimeoutError(f"the task {self.id} is still RUNNING")
-        return cast(T, pickle.loads(self.pickled))
-
-    result = get
-
-    @property
-    def info(self) -> Any:
-        if self.error is not None:
-            return self.error
-        return self._progress()[1] if self.pickled is None else self.get()
-
-    @property
-    def traceback(self) -> str | None:
-        error = self.error
-        return None if error is None else "".join(traceback.format_exception(type(error), error, error.__traceback__))
-
     def cancel(self) -> bool:
         return False
 
-    def _progress(self) -> tuple[str, Any]:
-        return self.progress[-1] if self.progress else ("RUNNING", None)
+    def _details(self) -> dict[str, Any]:
+        return {"task_id": self.id, "status": self._snapshot(False).word, "attempts": self.attempts}
+
+    def _snapshot(self, needs_value: bool) -> Snapshot:
+        if (error := self.error) is not None:
+            return failure(error, "".join(traceback.format_exception(type(error), error, error.__traceback__)))
+        if self.pickled is not None:
+            return Snapshot(states.SUCCESS, "COMPLETED", pickle.loads(self.pickled) if needs_value else None)
+        state, meta = self.progress[-1] if self.progress else (states.STARTED, None)
+        return Snapshot(state, "RUNNING", meta)
+
+    def _end(self, timeout: float | None) -> Snapshot:
+        if self.error is None and self.pickled is None:
+            raise exceptions.TimeoutError(f"the task {self.id} is still RUNNING")
+        return self._snapshot(True)
 
     def _on_progress(self, state: str, meta: Any) -> None:
         self.progress.append(app_progress.decode(app_progress.encode(state, meta).decode()) or (state, meta))
@@ -122,13 +110,15 @@ class EagerWorker:
         self._start_process(app)
         for retries in range(RETRIES_MAX + 1):
             result.attempts += 1
-            error, retry = self._attempt(app, task, payload, result)
+            error, attempt = self._attempt(app, task, payload, result)
+            retry = attempt.retry if attempt else None
             if error is None and retry is None:
                 return
-            _log(task.name, result.id, error, retry)
-            if error is not None and retry is None and not _may_retry(task._options, retries, error):
+            _log(task.name, result.id, None if attempt and attempt.is_expected else error, retry)
+            if error is not None and retry is None and not task._service_retries(retries, error):
                 result.error = error
                 return
+            payload = attempt and attempt.retry_payload or payload
         result.error = RuntimeError(f"{task.name} was retried {RETRIES_MAX} times, which is the eager mode's limit")
 
     def _start_process(self, app: Any) -> None:
@@ -146,8 +136,8 @@ class EagerWorker:
 
     def _attempt(
         self, app: Any, task: Any, payload: bytes, result: EagerResult[Any]
-    ) -> tuple[BaseException | None, Retry | None]:
-        """Stores the value of a successful attempt. Returns the exception of another, and the retry that it requests."""
+    ) -> tuple[BaseException | None, Attempt | None]:
+        """Stores the value of a successful attempt. Returns the exception of another, and the attempt."""
         value = attempt = error = None
         try:
             with contextlib.ExitStack() as contexts:
@@ -159,13 +149,13 @@ class EagerWorker:
                 args, kwargs = _loaded_arguments(payload)
                 attempt = task._attempt(result.id, result.attempts - 1, args, kwargs, result._on_progress, True)
                 contexts.enter_context(attempt)
-                value = self._finished(task(*args, **kwargs))
+                value = attempt.value = self._finished(task(*attempt.request.args, **attempt.request.kwargs))
             if not (attempt and attempt.retry):  # One of the contexts may have suppressed the request.
                 result.pickled = _pickled_result(value)
         except (Exception, SystemExit, asyncio.CancelledError) as raised:  # noqa: BLE001
             error = raised
         retry = attempt.retry if attempt else None
-        return (retry.exc or retry.__context__) if retry and error in (retry, None) else error, retry
+        return (retry.exc or retry.__context__) if retry and error in (retry, None) else error, attempt
 
     def _finished(self, value: Any) -> Any:
         """Runs a coroutine or generator to its end."""
@@ -238,12 +228,3 @@ def _pickled_result(value: Any) -> bytes:
         return pickle.dumps(value)
     except Exception as error:
         raise RuntimeError(f"the result, of type {type(value).__name__}, cannot be pickled: {error}") from error
-
-
-def _may_retry(options: TaskOptions, retries: int, error: BaseException) -> bool:
-    """Applies `retries`, `retry_on` and `dont_retry_on` as the service does in `functions/retry_filter.rs`."""
-    names = {f"{kind.__module__}.{kind.__qualname__}" for kind in type(error).__mro__}
-    names |= {name.rpartition(".")[2] for name in names}
-    is_included = options.retry_on is None or not names.isdisjoint(class_names(options.retry_on))
-    is_excluded = not names.isdisjoint(class_names(options.dont_retry_on))
-    return is_included and not is_excluded and retries < options.fields().get("retries", 0)

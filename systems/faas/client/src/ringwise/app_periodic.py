@@ -25,7 +25,9 @@ class PeriodicTask(NamedTuple):
                 f"the periodic task {self.name!r} calls {self.task}, which the application does not have: "
                 "check the name, or list its module in App(include=[...])"
             )
-        registration, call = app.tasks[self.task].options(**self.options)._request(app, self.args, self.kwargs)
+        registration, call = (
+            app.tasks[self.task].options(**self.options)._request(app, self.args, self.kwargs, self.name)
+        )
         return {
             "app": app.name,
             "name": self.name,

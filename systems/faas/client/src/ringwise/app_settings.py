@@ -74,6 +74,8 @@ REFUSED: Mapping[str, tuple[tuple[object, ...], str]] = {
     "worker_max_memory_per_child": ((None, 0), "use worker_max_tasks_per_child"),
 }
 
+_HARMLESS_PREFIXES = "accept_content", "broker_", "result_accept_", "worker_hijack_", "worker_prefetch_"
+
 # The names from before Celery 4 that the rule in `_canonical` does not cover.
 _RENAMED = {
     "celery_eager_propagates_exceptions": "task_eager_propagates",
@@ -111,9 +113,11 @@ class Settings(MutableMapping[str, Any]):
     def __setitem__(self, key: str, value: Any) -> None:
         _check(key, self._name(key), value)
         self._changes[self._name(key)] = value
+        self._clear_attributes()
 
     def __delitem__(self, key: str) -> None:
         del self._changes[self._name(key)]
+        self._clear_attributes()
 
     def __iter__(self) -> Iterator[str]:
         return iter({**self._defaults, **self._load(), **self._changes})
@@ -123,8 +127,8 @@ class Settings(MutableMapping[str, Any]):
 
     def __getattr__(self, name: str) -> Any:
         try:
-            if not name.startswith("_"):
-                return self[name]
+            if not name.startswith("_"):  # The next access finds the attribute without a call.
+                return vars(self).setdefault(name, self[name])
         except KeyError:
             pass
         raise AttributeError(f"the application has no setting {name}")
@@ -138,6 +142,7 @@ class Settings(MutableMapping[str, Any]):
     def _check_all(self) -> None:
         """Loads the source, and refuses the values that are wrong only in combination."""
         self._load()
+        self._clear_attributes()  # Django's settings may have become available.
         seconds = seconds_of(self.result_expires)
         if self.result_backend != DJANGO_RESULTS and not 0 < seconds <= RESULT_TTL.total_seconds():
             raise ImproperlyConfigured(
@@ -146,7 +151,8 @@ class Settings(MutableMapping[str, Any]):
             )
 
     def _set_source(self, source: Callable[[], object], namespace: str | None) -> None:
-        vars(self).update(_source=source, _namespace=(namespace or "").lower().rstrip("_"), _loaded=None)
+        vars(self).update(_source=source, _namespace=(namespace or "").lower().rstrip("_"))
+        self._forget()
 
     def _name(self, key: str) -> str:
         return key if key in DEFAULTS else _canonical(key, self._namespace)
@@ -174,6 +180,11 @@ class Settings(MutableMapping[str, Any]):
 
     def _forget(self, **_: object) -> None:
         vars(self).update(_loaded=None)
+        self._clear_attributes()
+
+    def _clear_attributes(self) -> None:
+        for name in [name for name in list(vars(self)) if not name.startswith("_")]:
+            vars(self).pop(name, None)
 
 
 def django_settings() -> Any:
@@ -204,7 +215,7 @@ def seconds_of(duration: datetime.timedelta | float | None) -> float:
 
 def is_setting(name: str) -> bool:
     """Whether `name` is a setting of Celery, and is not also a likely name for a program's own attribute."""
-    return (name in DEFAULTS or name in REFUSED) and "_" in name
+    return (name in DEFAULTS or name in REFUSED or name.startswith(_HARMLESS_PREFIXES)) and "_" in name
 
 
 @functools.lru_cache(maxsize=1024)

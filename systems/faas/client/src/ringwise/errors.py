@@ -47,7 +47,11 @@ class RemoteTraceback(Exception):
         return f'\n"""\n{self.text.rstrip()}\n"""'
 
 
-class Retry(Exception):
+class CeleryError(Exception):
+    """The base class of the exceptions that have Celery's names."""
+
+
+class Retry(CeleryError):
     """A task has called `retry`, and runs again after `countdown` seconds. `exc` is the exception that it passed."""
 
     def __init__(self, exc: BaseException | None = None, countdown: float = 0) -> None:
@@ -58,7 +62,7 @@ class Retry(Exception):
         return f"retry in {self.countdown:g} s" + ("" if self.exc is None else f" after {self.exc!r}")
 
 
-class MaxRetriesExceededError(Exception):
+class MaxRetriesExceededError(CeleryError):
     """A task has called `retry` without an exception, and has no retries left."""
 
 
@@ -66,5 +70,5 @@ class SoftTimeLimitExceeded(Exception):
     """Raised in a task that has run for its `soft_time_limit`. The task may catch it, and clean up or return."""
 
 
-class ImproperlyConfigured(Exception):
+class ImproperlyConfigured(CeleryError):
     """An application has a setting of Celery that `faas` cannot apply. The message names the replacement."""

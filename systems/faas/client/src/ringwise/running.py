@@ -1,87 +1,40 @@
-"""The running task: its ID, its retries and its progress, under Celery's names.
+"""The methods of a running task: its request, its retries, its progress and its hooks, under Celery's names.
 
-A worker, or the eager mode, runs one attempt as follows. The block raises `Retry` if the task has requested a retry.
-
-    with task._attempt(task_id, retries, args, kwargs, on_progress):
-        value = task(*args, **kwargs)  # A coroutine must also be awaited within the block.
-
-Workers of any later release use `_attempt`, `_encode_progress`, `soft_time_limit`, `SoftTimeLimitExceeded`, and the
-attributes `retry`, `retry.exc` and `retry.countdown` of an attempt.
+Workers of any later release use `_attempt`, `_encode_progress`, `soft_time_limit` and `SoftTimeLimitExceeded`.
 """
 
 from __future__ import annotations
 
-import contextvars
 import datetime
 import random
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
-from . import app_progress
-from .celery_options import CeleryOptions, check_seconds, countdown_of
-from .errors import MaxRetriesExceededError, Retry, SoftTimeLimitExceeded
+from . import app_current, app_payload, app_progress, argument_text
+from .app_attempt import BY_ID, Attempt, current, matches
+from .app_request import Request, announce, confirm
+from .celery_options import HARMLESS, CeleryOptions, arguments_of, check_seconds, countdown_of, service_options
+from .errors import MaxRetriesExceededError, NoServiceError, Retry, SoftTimeLimitExceeded
 
-
-class Request:
-    """Describes the running attempt. If the task was called like a plain function, `id` is None."""
-
-    def __init__(
-        self,
-        id: str | None = None,
-        retries: int = 0,
-        args: Sequence[Any] = (),
-        kwargs: Mapping[str, Any] | None = None,
-        is_eager: bool = False,
-    ) -> None:
-        self.id, self.retries, self.args, self.kwargs, self.is_eager = id, retries, args, kwargs or {}, is_eager
-        self.called_directly = id is None
-
-    def __repr__(self) -> str:
-        return f"<ringwise request {self.id}>"
-
-
-class Attempt:
-    """Makes a task the current one for the duration of a `with` block."""
-
-    def __init__(self, task: RunningTask, request: Request, on_progress: Callable[[str, Any], object]) -> None:
-        self.task, self.request, self.on_progress = task, request, on_progress
-        self.retry: Retry | None = None
-        self.max_retries: int | None = None  # As in Celery, a limit that `retry` has received binds `autoretry_for`.
-
-    def __enter__(self) -> None:
-        self.token = _CURRENT.set(self)
-        _BY_ID[self.request.id] = self
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        try:
-            # As in Celery, a requested retry happens even if the task has caught the exception.
-            if self.retry and self.retry is not error:
-                raise self.retry
-            if isinstance(error, self.task.autoretry_for) and not isinstance(error, Retry):
-                self.task._retry_automatically(error, self.max_retries)
-        finally:
-            _CURRENT.reset(self.token)
-            _BY_ID.pop(self.request.id, None)
-
-
-_CURRENT: contextvars.ContextVar[Attempt | None] = contextvars.ContextVar("ringwise_attempt", default=None)
-# Threads do not inherit context variables, so they find their attempt by its ID.
-_BY_ID: dict[str | None, Attempt] = {}
-
-
-def _current() -> Attempt | None:
-    attempt = _CURRENT.get()
-    # An asyncio task that has outlived its attempt still has it in its context.
-    return attempt if attempt and _BY_ID.get(attempt.request.id) is attempt else None
+if TYPE_CHECKING:
+    from .app import App
 
 
 class RunningTask(CeleryOptions):
-    """The methods of a `Task` that its own function uses."""
+    """The methods of a `Task` that its own function and its worker use."""
 
     MaxRetriesExceededError = MaxRetriesExceededError
+    OperationalError = NoServiceError
     SoftTimeLimitExceeded = SoftTimeLimitExceeded
     _encode_progress = staticmethod(app_progress.encode)
     name: str
+    _app: App | None = None
+    _overrides: Mapping[str, Any] = {}  # The arguments of `Task.options`.
+
+    @property
+    def app(self) -> App:
+        """The task's application. For a shared task, it is the current one."""
+        return self._app or app_current.get(f"the shared task {self.name}")
 
     @property
     def request(self) -> Request:
@@ -89,23 +42,39 @@ class RunningTask(CeleryOptions):
         attempt = self._own_attempt()
         return attempt.request if attempt else Request()
 
+    def before_start(self, task_id: Any, args: Any, kwargs: Any) -> None:
+        """Runs before each attempt. If it raises an exception, the attempt fails."""
+
+    def on_success(self, retval: Any, task_id: Any, args: Any, kwargs: Any) -> None:
+        """Runs after the task has returned."""
+
+    def on_retry(self, exc: Any, task_id: Any, args: Any, kwargs: Any, einfo: Any) -> None:
+        """Runs after an attempt that will be retried."""
+
+    def on_failure(self, exc: Any, task_id: Any, args: Any, kwargs: Any, einfo: Any) -> None:
+        """Runs after the task has raised an exception that will not be retried."""
+
+    def after_return(self, status: str, retval: Any, task_id: Any, args: Any, kwargs: Any, einfo: Any) -> None:
+        """Runs after `on_success` and after `on_failure`."""
+
     def retry(
         self,
-        *,
+        args: Iterable[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
         exc: BaseException | None = None,
-        countdown: float | None = None,
-        eta: datetime.datetime | None = None,
-        max_retries: int | None = None,
         throw: bool = True,
+        eta: datetime.datetime | None = None,
+        countdown: float | None = None,
+        max_retries: int | None = None,
         **others: Any,
     ) -> Retry:
-        """Raises `Retry`, after which the task runs again with the same ID and arguments.
+        """Raises `Retry`, after which the task runs again with the same ID, and with its arguments as they are now.
 
         It runs after `countdown` seconds, at the time `eta`, or else after `default_retry_delay`. If the task has had
         `max_retries` retries, this raises `exc` instead, or MaxRetriesExceededError if there is no `exc`.
         """
-        if others:
-            raise TypeError(f"retry() cannot change {min(others)}: submit a new task with apply_async() instead")
+        if changed := others.keys() - HARMLESS:
+            raise TypeError(f"retry() cannot change {min(changed)}: submit a new task with apply_async() instead")
         countdown = countdown_of(eta, countdown)
         countdown = self.default_retry_delay if countdown is None else max(countdown, 0)
         check_seconds("countdown", countdown)
@@ -115,9 +84,14 @@ class RunningTask(CeleryOptions):
         if max_retries is not None:
             attempt.max_retries = max_retries
         limit = self.max_retries if max_retries is None else max_retries
-        retries = attempt.request.retries
-        if limit is not None and retries >= limit:
-            raise exc or MaxRetriesExceededError(f"{self.name}[{attempt.request.id}] has had {retries} retries")
+        request = attempt.request
+        if limit is not None and request.retries >= limit:
+            raise exc or MaxRetriesExceededError(f"{self.name}[{request.id}] has had {request.retries} retries")
+        arguments = arguments_of(request.args if args is None else args, request.kwargs if kwargs is None else kwargs)
+        following = Request(self.name, request.id, request.retries + 1, *arguments, request._headers)
+        message = None if request.is_eager else announce(following)
+        attempt.retry_payload = self._payload(following, self.serializer)
+        confirm(message)
         attempt.retry = Retry(exc, countdown)
         if throw:
             raise attempt.retry
@@ -129,9 +103,9 @@ class RunningTask(CeleryOptions):
         Only another thread of the task needs to pass `task_id`. The call has no effect in a task that was called like a
         plain function.
         """
-        attempt = _BY_ID.get(task_id) if task_id else self._own_attempt()
+        attempt = BY_ID.get(task_id) if task_id else self._own_attempt()
         if attempt:
-            attempt.on_progress(str(state or "RUNNING"), meta)
+            attempt.update_state(str(state or "RUNNING"), meta)
         elif task_id:
             raise ValueError(f"update_state() cannot change the task {task_id}, which is not running in this process")
 
@@ -145,15 +119,28 @@ class RunningTask(CeleryOptions):
         is_eager: bool = False,
     ) -> Attempt:
         """`on_progress` receives each state and its `meta`."""
-        return Attempt(self, Request(task_id, retries, args, kwargs, is_eager), on_progress)
+        headers = app_payload.headers_of(kwargs)
+        args = list(args) if self.serializer == "json" else args
+        request = Request(self.name, task_id, retries, args, dict(kwargs) if headers else kwargs, headers, is_eager)
+        return Attempt(self, request, on_progress)
 
-    def _arguments(self, args: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Returns the positional arguments of the task's function."""
-        return (self, *args) if self.bind else args
+    def _payload(self, request: Request, serializer: str, inputs: Sequence[str] = ()) -> bytes:
+        args, kwargs = request.args, request.kwargs
+        if serializer == "json":
+            args, kwargs = app_payload.as_json([args, kwargs])
+        payload = app_payload.dumps(self.name, args, kwargs, request._headers, inputs)
+        if self.app._shows_arguments and not request._headers.keys() & {"argsrepr", "kwargsrepr"}:
+            payload += argument_text.trailer(args, kwargs)
+        return payload
 
     def _own_attempt(self) -> Attempt | None:
-        attempt = _current()
+        attempt = current()
         return attempt if attempt and attempt.task.name == self.name else None
+
+    def _service_retries(self, retries: int, error: BaseException) -> bool:
+        """Whether `retries`, `retry_on` and `dont_retry_on` allow another attempt."""
+        options = service_options({**self._own_options, **self._overrides})
+        return retries < options.fields().get("retries", 0) and matches(error, options.retry_on, options.dont_retry_on)
 
     def _retry_automatically(self, error: BaseException, max_retries: int | None) -> None:
         if isinstance(error, self.dont_autoretry_for):
@@ -171,10 +158,10 @@ class CurrentTask:
     """Stands for the task that is running in this thread or coroutine. It is false if there is none."""
 
     def __bool__(self) -> bool:
-        return _current() is not None
+        return current() is not None
 
     def __getattr__(self, name: str) -> Any:
-        attempt = None if name.startswith("_") else _current()
+        attempt = None if name.startswith("_") else current()
         if attempt is None:
             raise AttributeError(f"current_task has no {name}, because no task is running")
         return getattr(attempt.task, name)

@@ -40,12 +40,19 @@ def new() -> str:
     )
 
 
+def random_id() -> str:
+    """Returns an ID for `apply_async(task_id=...)`."""
+    return str(uuid.uuid4())
+
+
 def parse(task_id: str | uuid.UUID) -> str:
     """Returns an ID as the service spells it. Raises ValueError if it is not a UUID."""
     try:
         return str(uuid.UUID(str(task_id).strip()))
     except ValueError:
-        raise ValueError(f"{task_id!r} is not a task ID, which is a UUID") from None
+        raise ValueError(
+            f"{task_id!r} is not a task ID, which is a UUID: derive one from a name with uuid.uuid5()"
+        ) from None
 
 
 def arrival_seconds(task_id: str) -> float:
