@@ -47,12 +47,20 @@ class AppSite:
         with mock.patch.dict(os.environ, self.variables):
             return types.SimpleNamespace(**runpy.run_path(str(self.folder / f"{self.module}.py"), run_name=self.module))
 
-    def spawn_worker(self, *options: object, address: str = "", **variables: str) -> Process:
-        command = [FAAS, "worker", 1, address or self.service.keys["dispatch"], "--auth-file", self.tokens, *options]
+    def spawn_worker(self, *options: object, address: str = "", slots: object = 1, **variables: str) -> Process:
+        command = [
+            FAAS,
+            "worker",
+            slots,
+            address or self.service.keys["dispatch"],
+            "--auth-file",
+            self.tokens,
+            *options,
+        ]
         env = environment(**self.variables, **variables)
         return Process(command, cwd=self.folder, env=env, umask=UMASK, stdout=subprocess.PIPE, text=True)
 
-    def worker(self, *options: object, **variables: str) -> Process:
-        process = self.spawn_worker("--app", self.module, *options, TMPDIR=str(self.folder), **variables)
+    def worker(self, *options: object, slots: object = 1, **variables: str) -> Process:
+        process = self.spawn_worker("--app", self.module, *options, slots=slots, TMPDIR=str(self.folder), **variables)
         ready(process, "worker")
         return process

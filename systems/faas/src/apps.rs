@@ -7,6 +7,8 @@
 //!   `--label` nor the `queue` of an ordinary function can equal them. A worker with such labels takes no other tasks.
 //! - **Access.** A function's ID shows its [`FunctionKind`], so a call is checked without asking the store. Only the routes under `/app`
 //!   accept the functions of applications. They need a token, and the relay of sandboxed tasks does not serve them (see `task_routes`).
+//!   The inputs of an application's task must belong to applications too, because the result of a sandboxed task must not be unpickled
+//!   outside a sandbox.
 
 use crate::message::WorkerKind;
 use crate::uuid::Uuid;
@@ -19,6 +21,9 @@ const VERSION_MASK: u128 = 0xf << 76;
 const APP_VERSION: u128 = 8 << 76;
 
 pub(crate) const NEEDS_TOKENS: &str = "the tasks of an application have the rights of its workers, so the service must be started with --auth-file";
+
+pub(crate) const FOREIGN_INPUT: &str =
+    "each input of an application's task must be a stored task of an application";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FunctionKind {

@@ -4,7 +4,9 @@ mod rate_limit;
 mod retry_filter;
 
 pub(crate) use rate_limit::{INTERVAL_US_MAX, RateLimit};
-pub(crate) use retry_filter::{RETRY_REQUEST, RetryFilter, requested_delay, split_classes};
+pub(crate) use retry_filter::{
+    RETRY_REQUEST, RetryFilter, requested_delay, requested_payload, split_classes,
+};
 
 use crate::encoding::{BodyReader, InvalidBody, write_text};
 use crate::pickle;

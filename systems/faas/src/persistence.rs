@@ -29,7 +29,7 @@ use crate::config::{Config, Workers};
 use crate::counts_by_name::CountsByName;
 use crate::data::{DataId, DataStore};
 use crate::failure_log::FailureLog;
-use crate::functions::Functions;
+use crate::functions::{Functions, requested_payload};
 use crate::live_output::OutputWindows;
 use crate::message::{Cx, DispatchMessage, Message, Rank};
 use crate::ownership::Ownership;
@@ -349,6 +349,10 @@ impl Store {
                 self.by_name.add_retried(self.functions.name(task.call.function), 1);
             }
             self.release_permit(id);
+            if let Some(payload) = requested_payload(&result.classes, &result.value) {
+                self.tasks.replace_payload(id, payload);
+                self.log.append(&Record::Payload { id, payload }, None, cx);
+            }
             return self.log.append(&Record::RetryLater { id, retried, not_before }, None, cx);
         }
         if self.tasks.complete(result, holder, cx.wall_time()) {
@@ -497,7 +501,7 @@ impl Store {
             self.tasks.record_arrival(id, cx.now());
             self.log.append(&Record::Retried { id }, Some(then), cx);
             if let Some(links) = released {
-                self.watch(links.inputs.iter(), None);
+                self.watch(links.inputs.iter(), None, false);
                 self.tasks.inputs.add_dependent(id, links);
             }
             self.await_inputs(id, cx);

@@ -34,6 +34,7 @@ pub mod trial;
 pub mod zygote;
 
 pub use crate::python::{BOOTSTRAP, SOURCE, SOURCE_VARIABLE};
+pub use app::AppSettings;
 pub use config::{App, Config, Interpreter, Sandbox, SlotLimits};
 pub use data_files::Files;
 pub use schedule::Schedule;

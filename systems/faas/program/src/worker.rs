@@ -29,7 +29,7 @@ use std::time::Duration;
 use tls::TlsConfig;
 
 /// The maximum number of slots per worker. Each slot takes two processes and a connection.
-const SLOTS_MAX: i64 = 1024;
+const SLOTS_MAX: u16 = 1024;
 
 /// The maximum length of a label, in bytes.
 const LABEL_MAX: usize = 255;
@@ -56,9 +56,9 @@ pub(super) struct Worker {
     /// Let the service send tasks
     #[arg(long)]
     push: bool,
-    /// Number of concurrent tasks, each in its own process
-    #[arg(default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=SLOTS_MAX))]
-    slots: u16,
+    /// Number of concurrent tasks, each in its own process. `auto` is the setting `worker_concurrency` of --app, or else 1
+    #[arg(default_value = "auto", value_parser = slots)]
+    slots: Slots,
     /// Address of the service: tcp://HOST:PORT, tls://HOST:PORT or unix:PATH. Any --tls option turns tcp:// into tls://. You can give
     /// several addresses, as separate arguments or separated by commas. If one fails, the worker tries the next
     #[arg(default_value = "tcp://127.0.0.1:5555", value_delimiter = ',', value_parser = service)]
@@ -75,7 +75,8 @@ pub(super) struct Worker {
     #[arg(short = 'Q', long, env = "RINGWISE_QUEUES", value_delimiter = ',', value_name = "NAME", value_parser = label)]
     #[arg(requires = "app", conflicts_with = "label")]
     queues: Vec<String>,
-    /// Replace a slot's process after it has run this many tasks, which frees any memory that they have leaked [default: no limit]
+    /// Replace a slot's process after it has run this many tasks, which frees any memory that they have leaked [default: no limit, or the
+    /// application's `worker_max_tasks_per_child`]
     #[arg(long, env = "RINGWISE_MAX_TASKS_PER_CHILD", value_name = "COUNT")]
     max_tasks_per_child: Option<NonZeroUsize>,
     #[command(flatten)]
@@ -170,6 +171,18 @@ struct SandboxLimits {
     slot_users: u32,
 }
 
+/// `None` stands for `auto`.
+#[derive(Clone, Copy)]
+struct Slots(Option<u16>);
+
+fn slots(text: &str) -> Result<Slots, String> {
+    let count = text.parse().ok().filter(|count| (1..=SLOTS_MAX).contains(count));
+    let is_valid = count.is_some() || text == "auto";
+    is_valid
+        .then_some(Slots(count))
+        .ok_or_else(|| format!("expected `auto` or a number from 1 to {SLOTS_MAX}"))
+}
+
 #[derive(Clone)]
 struct ServiceAddress {
     at: Address,
@@ -239,7 +252,7 @@ impl Worker {
             mode: if self.push { WorkerMode::Push } else { WorkerMode::Pull },
             labels: self.label.iter().map(text).collect(),
             pid: std::process::id(),
-            slots: self.slots,
+            slots: self.slots.0.unwrap_or(1),
             tasks_per_process_max: self.max_tasks_per_child,
             python: Interpreter {
                 program: text(&self.python.python),
@@ -301,7 +314,7 @@ pub(super) fn work(cli: &Worker) -> Result<(), ExitError> {
     doctor::before_start(1, 0)?;
     check_python(&config)?;
     if let Some(target) = &cli.app {
-        app::configure(&mut config, target, &app::queues(&cli.label, &cli.queues))?;
+        app::configure(&mut config, target, cli)?;
     } else if cli.sandbox.hide_whole.is_empty() {
         // Only `faas serve` passes `--hide-whole`, and it has checked the sandbox itself.
         check_sandbox(config.clone(), directory.path())?;

@@ -79,9 +79,8 @@ fn submission(call: Execute<'_>, kind: FunctionKind, config: &Config) -> Result<
     let usual = u32::try_from(config.limits.task_timeout.as_millis()).unwrap_or(u32::MAX);
     let timeout_ms = timeout_ms.unwrap_or(usual);
     let call = Call { function, payload: Blob::from(payload), timeout_ms, options, data, links };
-    // An input may be the result of a sandboxed task, which must not be unpickled outside a sandbox.
-    if kind == FunctionKind::App && (call.has_inputs() || !call.data.is_empty()) {
-        return Err(refusal(400, "the task of an application cannot have inputs or data"));
+    if kind == FunctionKind::App && !call.data.is_empty() {
+        return Err(refusal(400, "the task of an application cannot have data"));
     }
     Ok(Submission { id, call })
 }

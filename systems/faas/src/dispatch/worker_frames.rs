@@ -218,7 +218,7 @@ impl Dispatcher {
         let Some(worker) = self.workers.get_mut(&conn) else { return };
         let Some(lease) = worker.end_lease(attempt) else { return self.store.tasks.count_late_result() };
         worker.done += 1;
-        let mut classes = Box::default();
+        let mut classes = Box::<str>::default();
         let (outcome, value, error) = match report.end {
             AttemptEnd::Completed(value) => (Outcome::Completed, value.to_vec(), ""),
             AttemptEnd::Failed { kind, message, exception } => {
@@ -235,7 +235,9 @@ impl Dispatcher {
                 if is_needed {
                     classes = names.into();
                 }
-                let is_text = self.config.compatibility.failure_format == FailureFormat::Text;
+                // The exception of a requested retry is never a result, and may hold the next payload.
+                let is_text = self.config.compatibility.failure_format == FailureFormat::Text
+                    && !classes.starts_with(RETRY_REQUEST);
                 let value =
                     if is_text || exception.is_empty() { pickle::text(message) } else { exception.to_vec() };
                 (Outcome::Failed, value, message)

@@ -4,6 +4,7 @@
 //! the task's owner compares them with the names in the function's settings. Every list of names has one name on each line.
 //!
 //! An application's task can also request a retry, whatever its options are. Its slot then reports `retry MILLISECONDS` instead of names.
+//! If the task has changed its arguments, the new payload follows, wrapped in the same opcodes.
 
 use crate::encoding::BodyReader;
 use core::time::Duration;
@@ -48,13 +49,20 @@ pub(crate) fn requested_delay(classes: &str) -> Option<Duration> {
     Some(Duration::from_millis(classes.strip_prefix(RETRY_REQUEST)?.parse().ok()?).min(REQUESTED_DELAY_MAX))
 }
 
+/// Returns the payload with which a task wants to be retried, given the two parts that `split_classes` has returned.
+pub(crate) fn requested_payload<'a>(classes: &str, exception: &'a [u8]) -> Option<&'a [u8]> {
+    requested_delay(classes).and(split_prefix(exception)).map(|(payload, _)| payload)
+}
+
+fn split_prefix(pickle: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut rest = BodyReader(pickle.strip_prefix(CLASSES_OPENING)?);
+    Some((rest.bytes().ok()?, rest.0.strip_prefix(b"0")?))
+}
+
 /// Splits the exception in a worker's report into the names of its classes and its pickle.
 pub(crate) fn split_classes(exception: &[u8], is_timeout: bool) -> (&str, &[u8]) {
-    let reported = exception.strip_prefix(CLASSES_OPENING).and_then(|rest| {
-        let mut rest = BodyReader(rest);
-        let classes = core::str::from_utf8(rest.bytes().ok()?).ok()?;
-        Some((classes, rest.0.strip_prefix(b"0")?))
-    });
+    let reported =
+        split_prefix(exception).and_then(|(classes, rest)| Some((str::from_utf8(classes).ok()?, rest)));
     reported.unwrap_or((if is_timeout { TIMEOUT_CLASSES } else { OTHER_CLASSES }, exception))
 }
 

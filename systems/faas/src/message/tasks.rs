@@ -53,8 +53,9 @@ impl From<Response> for Verdict {
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum PipelineMessage {
     /// The sender needs the results of these tasks. If `stage` is set, the receiver must reply with `InputsChecked`. `stage` holds the
-    /// coordinator and the number of the submission that waits for that reply.
-    Watch { tasks: Vec<u128>, stage: Option<(u16, u64)> },
+    /// coordinator and the number of the submission that waits for that reply. With `is_for_app`, the reply counts a sandboxed task as
+    /// absent.
+    Watch { tasks: Vec<u128>, stage: Option<(u16, u64)>, is_for_app: bool },
     /// The sender no longer needs the results of these tasks.
     Unwatch { tasks: Vec<u128> },
     /// The result of a watched task. If the task did not complete, `cause` is the task in which the failure began.

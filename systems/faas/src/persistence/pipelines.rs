@@ -11,6 +11,7 @@
 
 use super::Store;
 use super::record::Record;
+use crate::apps::FunctionKind;
 use crate::data::{hashes, ids};
 use crate::message::{ArchivedPipelineMessage, Message, PipelineMessage, SubmissionMessage, pack, unpack};
 use crate::pickle::ErrorClass;
@@ -88,17 +89,19 @@ impl Store {
 
     /// Adds a reference to each input, and watches the inputs that are not known to have completed. `stage` identifies a submission that is
     /// waiting to learn whether the inputs exist. If it is given, each owner of a watched input replies with `InputsChecked`. Returns the
-    /// number of those owners.
+    /// number of those owners. Only an owner knows whether an input belongs to an application, so `is_for_app` asks about every input.
     pub(super) fn watch<'a>(
         &mut self,
         inputs: impl Iterator<Item = &'a Uuid>,
         stage: Option<(u16, u64)>,
+        is_for_app: bool,
     ) -> usize {
-        let unknown: BTreeSet<Uuid> = inputs.copied().filter(|id| self.tasks.acquire_input(*id)).collect();
+        let unknown: BTreeSet<Uuid> =
+            inputs.copied().filter(|id| self.tasks.acquire_input(*id) || is_for_app).collect();
         let by_owner = self.ownership.by_owner(unknown);
         let owners = by_owner.len();
         for (owner, tasks) in by_owner {
-            self.send(owner, Message::Pipeline(PipelineMessage::Watch { tasks, stage }), None);
+            self.send(owner, Message::Pipeline(PipelineMessage::Watch { tasks, stage, is_for_app }), None);
         }
         owners
     }
@@ -111,7 +114,7 @@ impl Store {
                 dependents.extend(task.call.links.clone().map(|links| (task.id, links)));
             }
         }
-        self.watch(dependents.iter().flat_map(|(_, links)| &links.inputs), None);
+        self.watch(dependents.iter().flat_map(|(_, links)| &links.inputs), None, false);
         for (id, links) in dependents {
             self.tasks.inputs.add_dependent(id, links);
             self.await_inputs(id, cx);
@@ -149,9 +152,14 @@ impl Store {
     ) {
         self.watches.in_flight -= usize::from(from == self.core);
         match message {
-            ArchivedPipelineMessage::Watch { tasks, stage } => {
+            ArchivedPipelineMessage::Watch { tasks, stage, is_for_app } => {
                 let tasks = tasks.iter().map(|id| id.to_native());
-                let absent = tasks.filter(|id| !self.add_watcher(Uuid(*id), from, cx.now())).collect();
+                let absent = tasks
+                    .filter(|id| {
+                        !self.add_watcher(Uuid(*id), from, cx.now())
+                            || (*is_for_app && !self.is_app_task(Uuid(*id)))
+                    })
+                    .collect();
                 if let Some(stage) = stage.as_ref() {
                     let message =
                         SubmissionMessage::InputsChecked { coordinator: stage.0.to_native(), absent };
@@ -200,6 +208,10 @@ impl Store {
             self.watches.check_at.get_or_insert(now + ABSENT_INPUT_WAIT);
         }
         exists
+    }
+
+    fn is_app_task(&self, id: Uuid) -> bool {
+        self.tasks.find(id).is_some_and(|(task, _)| FunctionKind::of(task.call.function) == FunctionKind::App)
     }
 
     fn remove_watcher(&mut self, id: Uuid, core: CoreId) {

@@ -41,6 +41,8 @@ pub(crate) enum Record<'a> {
     LongDelay { id: Uuid, delay_ms: u64 },
     /// A task has raised an exception `retried` times, and runs again at or after `not_before`.
     RetryLater { id: Uuid, retried: u16, not_before: u64 },
+    /// A task has requested a retry with other arguments. This record precedes `RetryLater`.
+    Payload { id: Uuid, payload: &'a [u8] },
     /// The Python version that pickled a function. It follows the `Function` record.
     Python { id: Uuid, python: &'a str },
     /// A function's encoded `FunctionSettings`. It follows the `Function` record.
@@ -151,6 +153,7 @@ impl Record<'_> {
             Self::RetryLater { id, retried, not_before } => {
                 put(11, &uuid(id), &[&retried.to_le_bytes(), &not_before.to_le_bytes()]);
             }
+            Self::Payload { id, payload } => put(29, &uuid(id), &[payload]),
             Self::Python { id, python } => put(12, &uuid(id), &[python.as_bytes()]),
             Self::Settings { id, settings } => put(17, &uuid(id), &[settings]),
             Self::Links { id, accepted, links } => put(18, &uuid(id), &[&accepted.to_le_bytes(), links]),
@@ -244,6 +247,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
         20 => Record::LeftGroup { id },
         24 => Record::Reserved { id },
         25 => Record::Unreserved { id },
+        29 => Record::Payload { id, payload: rest.0 },
         30 => Record::LongDelay { id, delay_ms: rest.u64()? },
         _ => return Err("unknown record kind"),
     })
@@ -274,6 +278,7 @@ mod tests {
             Record::Options { id, options, data: &[[9; 32]] },
             Record::LongDelay { id, delay_ms: 1 << 40 },
             Record::RetryLater { id, retried: 3, not_before: 1 << 50 },
+            Record::Payload { id, payload: b"payload" },
             Record::Python { id: function, python: "3.11" },
             Record::Settings { id: function, settings: b"settings" },
             Record::Links { id, accepted: 4, links: b"links" },

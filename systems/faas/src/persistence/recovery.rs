@@ -120,6 +120,7 @@ impl Store {
             Record::Output { .. } | Record::Options { .. } | Record::Links { .. } | Record::Cause { .. } => {}
             Record::LeftGroup { id } => tasks.leave_group(id),
             Record::RetryLater { id, retried, not_before } => tasks.recover_retry(id, retried, not_before),
+            Record::Payload { id, payload } => tasks.replace_payload(id, payload),
             Record::Python { id, python } => self.functions.set_python(id, python),
             Record::Data { id, length, offset, bytes } => self.recover_data(id, length, offset, bytes),
             Record::DataRemoved { id } => self.data.remove(&id),

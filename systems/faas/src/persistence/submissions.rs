@@ -6,6 +6,7 @@
 
 use super::Store;
 use super::record::{self, Record};
+use crate::apps::FunctionKind;
 use crate::tasks::Call;
 use crate::uuid::Uuid;
 use machine::{Context, CoreId};
@@ -39,6 +40,11 @@ impl Part {
 
     pub(crate) fn bytes(&self) -> usize {
         self.calls().map(Call::bytes).sum()
+    }
+
+    /// Whether the calls belong to an application. A submission never mixes the kinds of functions.
+    pub(crate) fn is_for_app(&self) -> bool {
+        self.calls().any(|call| FunctionKind::of(call.function) == FunctionKind::App)
     }
 
     /// Whether the part can be accepted without waiting for a message from another core.
@@ -88,7 +94,8 @@ impl Store {
     /// Stages a part, and asks the owners of its inputs to check that those inputs exist, and not to evict them.
     pub(crate) fn stage(&mut self, id: SubmissionId, part: Part) {
         let (CoreId(coordinator), number) = id;
-        let missing_checks = self.watch(part.calls().flat_map(Call::inputs), Some((coordinator, number)));
+        let missing_checks =
+            self.watch(part.calls().flat_map(Call::inputs), Some((coordinator, number)), part.is_for_app());
         part.calls().for_each(|call| self.tasks.data_uses.add(&call.data));
         self.staged.count += part.calls.len();
         self.staged.bytes += part.bytes();

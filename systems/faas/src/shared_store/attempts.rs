@@ -10,6 +10,7 @@ use super::transfers::Transfers;
 use crate::config::Config;
 use crate::data::DataId;
 use crate::dispatch::{Dispatcher, LeaseEvent};
+use crate::functions::requested_payload;
 use crate::message::Cx;
 use crate::persistence::Store;
 use crate::pickle::ErrorClass;
@@ -200,7 +201,8 @@ impl Attempts {
                     begin("result").bytes("completed").result(result)
                 }
                 Report::Event(LeaseEvent::Result(result)) => {
-                    begin("result").bytes("failed").result(result).text(&result.classes)
+                    let payload = requested_payload(&result.classes, &result.value).unwrap_or_default();
+                    begin("result").bytes("failed").result(result).text(&result.classes).bytes(payload)
                 }
                 Report::Event(LeaseEvent::Lost(_, reason)) => {
                     let limit = config.limits.retries.attempts_max;

@@ -43,6 +43,8 @@ pub(crate) enum Submitted {
     /// The client has chosen a function's ID for a task.
     IdOfFunction(Uuid),
     UnknownInputs(BTreeSet<Uuid>),
+    /// An input of an application's task is unknown or sandboxed.
+    ForeignInput,
     MissingData(BTreeSet<DataId>),
     /// The request alone has this many bytes, which exceeds `bytes_max`.
     TooLarge(u64),
@@ -56,6 +58,7 @@ impl From<Reply> for Submitted {
             "unknown_function" => Self::UnknownFunction(reply.id()),
             "id_of_function" => Self::IdOfFunction(reply.id()),
             "unknown_inputs" => Self::UnknownInputs(reply.ids().into_iter().collect()),
+            "foreign_input" => Self::ForeignInput,
             "missing_data" => {
                 Self::MissingData(reply.each(Reply::text).filter_map(|id| DataId::parse(&id)).collect())
             }

@@ -8,7 +8,7 @@ use crate::apps::FunctionKind;
 use crate::functions::{Functions, requested_delay};
 use crate::uuid::Uuid;
 use core::time::Duration;
-use machine::{Instant, Now};
+use machine::{Blob, Instant, Now};
 use state::queue::{Lost, RetryPolicy, State};
 
 /// The maximum backoff before a retry after an exception.
@@ -66,6 +66,13 @@ impl Tasks {
         self.counts.retried += 1;
         self.prefetched.remove(&attempt.task);
         Some((task.retried, task.not_before))
+    }
+
+    /// Gives the next attempts of an unfinished task other arguments.
+    pub(crate) fn replace_payload(&mut self, id: Uuid, payload: &[u8]) {
+        if self.queue_key(id).is_some() {
+            self.change(id, |task| task.call.payload = Blob::from(payload.to_vec()));
+        }
     }
 
     /// Restores a scheduled retry during recovery.

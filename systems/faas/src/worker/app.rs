@@ -4,6 +4,7 @@ use super::config::{App, Config};
 use super::zygote;
 use crate::dispatch::protocol::ITEMS_MAX;
 use crate::{apps, python};
+use core::num::{NonZeroU16, NonZeroUsize};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -14,7 +15,25 @@ struct Description {
     tasks: Vec<String>,
 }
 
+/// The defaults that an application's settings have for the options of its worker.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AppSettings {
+    /// The queues of a worker without `--queues`.
+    pub queues: Vec<String>,
+    /// The number of slots.
+    pub concurrency: Option<NonZeroU16>,
+    /// The default of `--max-tasks-per-child`.
+    pub max_tasks_per_child: Option<NonZeroUsize>,
+}
+
 impl App {
+    /// Returns the settings in the zygote's description of the application. If the import has failed, [`App::labels`] reports why.
+    #[must_use]
+    pub fn settings(description: &str) -> AppSettings {
+        serde_json::from_str(description).unwrap_or_default()
+    }
+
     /// Returns the settings line with which the zygote imports the application, describes it on standard output, and exits.
     #[must_use]
     pub fn description_request(&self, config: &Config) -> String {

@@ -84,6 +84,8 @@ pub struct App {
     pub directory: Box<str>,
     /// The environment variables.
     pub env: Vec<(Box<str>, Box<str>)>,
+    /// The name of a level of Python's `logging`.
+    pub log_level: &'static str,
     /// The periodic tasks.
     pub schedules: Vec<Schedule>,
 }

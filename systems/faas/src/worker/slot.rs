@@ -35,6 +35,9 @@ const START_MAX: Duration = Duration::from_secs(30);
 /// worker waits this long for the other. The wait is long enough for a process to exit normally on a busy machine.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// How long the process of an application may run its shutdown signals, and deliver its logs.
+const APP_EXIT_MAX: Duration = Duration::from_secs(10);
+
 /// The initial and maximum backoff before restarting a slot that failed to start.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -177,6 +180,8 @@ pub(super) struct Slot {
     /// The exit status of the process, unless the worker killed it.
     exit: Option<ExitStatus>,
     conn_closed: Option<Instant>,
+    /// Whether the process belongs to an application, and has been asked to exit.
+    is_exiting_app: bool,
     /// When the worker learned that the slot's process is gone, along with any child processes that its tasks started.
     gone: Option<Instant>,
     known_functions: BTreeSet<Uuid>,
@@ -267,8 +272,10 @@ impl Slot {
         is_first && self.gone.is_none()
     }
 
-    /// Closes the connection of an idle process, which then exits. The worker kills it if that takes longer than `LINGER`.
-    pub(super) fn disconnect(&mut self, cx: &mut impl Context) {
+    /// Closes the connection of an idle process, which then exits. The worker kills it if that takes longer than `LINGER`, or
+    /// than `APP_EXIT_MAX` for an application.
+    pub(super) fn disconnect(&mut self, is_app: bool, cx: &mut impl Context) {
+        self.is_exiting_app = is_app;
         if let Some(conn) = self.conn {
             cx.close(conn);
         }
@@ -306,6 +313,9 @@ impl Slot {
                 task if task.is_cancelled => Some(self.since),
                 task => (!task.timeout.is_zero()).then(|| self.since + task.timeout),
             },
+            Stage::Ending if self.is_exiting_app && self.gone.is_none() => {
+                self.conn_closed.map(|since| since + APP_EXIT_MAX)
+            }
             Stage::Ending => self.gone.or(self.conn_closed).map(|since| since + LINGER),
         }
     }

@@ -150,6 +150,15 @@ impl Zygote {
         self.python.as_ref()
     }
 
+    /// Closes the zygote's input, after which it sends the application's shutdown signal and exits. Returns whether there is nothing left
+    /// to wait for.
+    pub(super) fn stop(&mut self, cx: &mut impl Context) -> bool {
+        if let Some(conn) = self.input.take() {
+            cx.close(conn);
+        }
+        self.python.is_none()
+    }
+
     /// Handles the exit of a child. Returns `false` if the child was not the zygote.
     pub(super) fn on_exit(&mut self, child: ChildId, now: Instant) -> bool {
         if self.child != Some(child) {
@@ -293,6 +302,7 @@ pub fn settings(config: &Config) -> String {
     let texts = |all: &[Box<str>]| -> Vec<String> { all.iter().map(|text| text.to_string()).collect() };
     let all = json!({
         "app": config.app.as_ref().map(|app| &app.target),
+        "log_level": config.app.as_ref().map(|app| app.log_level),
         "socket": socket(config),
         "directory": &*config.directory,
         "preload": texts(&config.python.preload),

@@ -1,8 +1,10 @@
 //! `faas worker --app`: imports the application once before the worker starts, to learn its tasks and to report a broken deployment.
 
+use super::{SLOTS_MAX, Worker};
 use cli::process::logs::{self, Level};
 use faas::worker::{App, BOOTSTRAP, Config, SOURCE, SOURCE_VARIABLE, Schedule};
 use reactor::ExitError;
+use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,14 +12,16 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The queue in which Celery puts the tasks that name none.
 const DEFAULT_QUEUE: &str = "celery";
 
-/// Returns the queues that a worker serves, given its `--label` and `--queues`. `None` stands for the tasks without a queue.
-pub(super) fn queues<'a>(labels: &'a [String], only: &'a [String]) -> Vec<Option<&'a str>> {
-    let has_default = only.is_empty() || only.iter().any(|queue| queue == DEFAULT_QUEUE);
-    labels.iter().chain(only).map(|queue| Some(queue.as_str())).chain(has_default.then_some(None)).collect()
+/// Returns the queues that a worker serves. `None` stands for the tasks without a queue.
+fn queues<'a>(cli: &'a Worker, configured: &'a [String]) -> Vec<Option<&'a str>> {
+    let chosen = if cli.queues.is_empty() { configured } else { &cli.queues };
+    let has_default = chosen.is_empty() || chosen.iter().any(|queue| queue == DEFAULT_QUEUE);
+    let named: BTreeSet<&str> = cli.label.iter().chain(chosen).map(String::as_str).collect();
+    named.into_iter().map(Some).chain(has_default.then_some(None)).collect()
 }
 
 /// Changes the configuration of an ordinary worker to that of a worker for the application at `target`.
-pub(super) fn configure(config: &mut Config, target: &str, queues: &[Option<&str>]) -> Result<(), ExitError> {
+pub(super) fn configure(config: &mut Config, target: &str, cli: &Worker) -> Result<(), ExitError> {
     if config.token.is_empty() {
         return Err(ExitError::misuse(
             "--app runs tasks without a sandbox, so the worker and its service need --auth-file",
@@ -30,10 +34,19 @@ pub(super) fn configure(config: &mut Config, target: &str, queues: &[Option<&str
         target: target.into(),
         directory: directory.to_string_lossy().into(),
         env: environment(),
+        log_level: match cli.log_level {
+            Level::Error => "ERROR",
+            Level::Warn => "WARNING",
+            Level::Info => "INFO",
+            Level::Debug => "DEBUG",
+        },
         schedules: Vec::new(),
     };
     let description = describe(&app, config).map_err(|error| failure(error.to_string()))?;
-    config.labels = App::labels(&description, queues).map_err(failure)?;
+    let settings = App::settings(&description);
+    config.labels = App::labels(&description, &queues(cli, &settings.queues)).map_err(failure)?;
+    config.slots = cli.slots.0.or(settings.concurrency.map(u16::from)).unwrap_or(1).min(SLOTS_MAX);
+    config.tasks_per_process_max = cli.max_tasks_per_child.or(settings.max_tasks_per_child);
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     app.schedules = Schedule::parse_all(&description, now_ms).map_err(failure)?;
     config.app = Some(app);

@@ -165,6 +165,7 @@ fn accepted(submitted: Submitted, chosen: &[Option<Uuid>], config: &Config) -> R
         Submitted::UnknownInputs(ids) => {
             responses::unknown_input(&config.compatibility, &Vec::from_iter(ids))
         }
+        Submitted::ForeignInput => responses::refusal(400, crate::apps::FOREIGN_INPUT),
         Submitted::MissingData(ids) => responses::missing_data(&ids),
         Submitted::TooLarge(bytes) => responses::too_large(bytes as usize, &config.limits, LIMIT_SCOPE),
         Submitted::Full(full) => responses::queue_full(full, &config.limits, LIMIT_SCOPE),

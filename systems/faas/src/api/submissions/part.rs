@@ -5,7 +5,8 @@
 //! called a *part*. `api/submissions.rs` describes the protocol.
 
 use crate::api::Api;
-use crate::api::responses::{id_of_function, missing_data, unknown_function};
+use crate::api::responses::{id_of_function, missing_data, refusal, unknown_function};
+use crate::apps::FOREIGN_INPUT;
 use crate::data::DataId;
 use crate::message::{
     ArchivedPackedPartCall, Cx, Message, PackedPartCall, Response, SubmissionMessage, Verdict,
@@ -89,8 +90,13 @@ impl Api {
 pub(super) fn vote(id: SubmissionId, store: &mut Store, cx: &mut impl Cx) {
     let Some((part, missing)) = store.staged.checked(id) else { return };
     if !missing.is_empty() {
+        let verdict = if part.is_for_app() {
+            refusal(400, FOREIGN_INPUT).into()
+        } else {
+            Verdict::MissingInputs(missing)
+        };
         decide(id, false, store, cx);
-        send_verdict(id, Verdict::MissingInputs(missing), store);
+        send_verdict(id, verdict, store);
     } else if part.is_whole {
         decide(id, true, store, cx);
     } else {

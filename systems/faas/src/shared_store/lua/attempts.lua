@@ -44,6 +44,18 @@ local function may_retry(task, classes)
   return (not called.retry_on or has_any(called.retry_on)) and not has_any(called.dont_retry_on or '')
 end
 
+-- Gives the next attempts other arguments. The payload follows the data and the inputs; see `write_call` in records.rs.
+local function replace_payload(task, payload)
+  local encoded = get_string('call:', task.id)
+  local data_bytes, data_start = struct.unpack('<I4', encoded, 22)
+  local inputs, inputs_start = struct.unpack('<I4', encoded, data_start + data_bytes)
+  local replaced = string.sub(encoded, 1, inputs_start - 1 + inputs * ENCODED_INPUT_BYTES) .. payload
+  delete_string('call:', task.id, #encoded)
+  set_string('call:', task.id, replaced)
+  task.call_bytes = task.call_bytes + #replaced - #encoded
+  add(totals, 'task_bytes', #replaced - #encoded)
+end
+
 -- Each of these functions reads the rest of one report. It returns a reason if it refuses the report.
 local reports = {}
 
@@ -57,6 +69,7 @@ end
 function reports.result(task, attempt)
   local state, result = next_text(), next_result()
   local classes = state == 'failed' and next_text()
+  local payload = classes and next_text()
   if not is_open(task, attempt) then
     return add(totals, 'all_late', 1)
   elseif result.data ~= '' and next(find_missing_data(result.data, {})) then
@@ -70,6 +83,9 @@ function reports.result(task, attempt)
   local retried = extra.retried or 0
   local requested_ms = classes and tonumber(string.match(classes, '^retry (%d+)$') or '')
   if requested_ms then
+    if payload ~= '' then
+      replace_payload(task, payload)
+    end
     enqueue(task, now + math.min(requested_ms * SECOND / 1000, REQUESTED_DELAY_MAX))
   elseif state == 'failed' and retried < (extra.retries or 0) and may_retry(task, classes) then
     enqueue(task, now + backoff(extra.retry_delay or 0, retried, RETRY_DELAY_MAX))

@@ -24,7 +24,13 @@ end
 
 local NO_OPTIONS = {}
 
--- Reads the calls, and returns those whose task does not exist yet, their IDs, and their inputs that do not exist.
+-- Whether the version of a function's ID is 8. See apps.rs.
+local function is_app_function(id)
+  return string.sub(id, 15, 15) == '8'
+end
+
+-- Reads the calls, and returns those whose task does not exist yet, their IDs, and their inputs that do not exist. For
+-- an application, a sandboxed task does not exist.
 local function read_new_calls()
   local calls, ids, is_new, unknown = {}, {}, {}, {}
   for _, id in ipairs(prefetch_tasks(split(next_text(), ID_LENGTH))) do
@@ -33,7 +39,9 @@ local function read_new_calls()
       options = options == '' and NO_OPTIONS or cjson.decode(options)
       local inputs = options.inputs or NO_OPTIONS
       for _, input in ipairs(inputs) do
-        if not is_new[input] and not load_task(input) then
+        local stored = not is_new[input] and load_task(input)
+        local is_usable = stored and (is_app_function(stored.function_id) or not is_app_function(function_id))
+        if not is_new[input] and not is_usable then
           unknown[#unknown + 1] = input
         end
       end
@@ -76,7 +84,8 @@ local function check_calls(calls, ids, unknown_inputs)
   elseif totals.task_bytes + math.max(0, totals.pinned_bytes - limits.bytes_max) + bytes > limits.bytes_max then
     return { 'bytes_max' }
   elseif #unknown_inputs > 0 then
-    return { 'unknown_inputs', table.concat(unknown_inputs) }
+    return is_app_function(calls[1].function_id) and { 'foreign_input' }
+      or { 'unknown_inputs', table.concat(unknown_inputs) }
   end
 end
 

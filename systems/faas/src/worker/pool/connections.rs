@@ -51,7 +51,7 @@ impl SlotPool {
             }
         }
         if self.slots[at].stage == Stage::Ready && self.slots[at].finished >= self.tasks_per_process_max {
-            self.slots[at].disconnect(cx);
+            self.slots[at].disconnect(self.config.app.is_some(), cx);
         }
     }
 

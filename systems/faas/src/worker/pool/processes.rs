@@ -75,8 +75,11 @@ impl SlotPool {
         if !self.zygote.on_exit(child, now) {
             return;
         }
-        let next = if self.is_shutting_down { "" } else { "; restarting it" };
-        (self.config.log_line)(&format!("the Python process that forks slots has exited ({why}){next}"));
+        if !self.is_shutting_down {
+            (self.config.log_line)(&format!(
+                "the Python process that forks slots has exited ({why}); restarting it"
+            ));
+        }
         for slot in &mut self.slots {
             match slot.stage {
                 Stage::Absent(_) => {}

@@ -70,8 +70,8 @@ impl SlotPool {
 
     /// Stops an idle process. A process that may have exit handlers loses its connection, and is killed only if it then does not exit.
     fn stop_idle(&mut self, at: usize, cx: &mut impl Context) {
-        if has_initializer(&self.slots[at]) {
-            self.slots[at].disconnect(cx);
+        if self.has_exit_handlers(&self.slots[at]) {
+            self.slots[at].disconnect(self.config.app.is_some(), cx);
         } else {
             self.kill(at, KillReason::Stopped, cx);
         }
@@ -80,11 +80,16 @@ impl SlotPool {
     /// Stops the processes that may have exit handlers, once the worker has no tasks left. Returns whether all of them have ended.
     pub(in crate::worker) fn stop_applications(&mut self, cx: &mut impl Context) -> bool {
         for at in 0..self.slots.len() {
-            if self.slots[at].stage == Stage::Ready && has_initializer(&self.slots[at]) {
+            if self.slots[at].stage == Stage::Ready && self.has_exit_handlers(&self.slots[at]) {
                 self.stop_idle(at, cx);
             }
         }
-        !self.slots.iter().any(|slot| slot.stage == Stage::Ending && has_initializer(slot))
+        !self.slots.iter().any(|slot| slot.stage == Stage::Ending && self.has_exit_handlers(slot))
+            && (self.config.app.is_none() || self.zygote.stop(cx))
+    }
+
+    fn has_exit_handlers(&self, slot: &Slot) -> bool {
+        self.config.app.is_some() || has_initializer(slot)
     }
 
     /// Whether the slot has no process, and should be removed instead of restarted.
