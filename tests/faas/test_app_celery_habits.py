@@ -64,9 +64,10 @@ def test_a_worker_that_names_the_queue_celery_takes_its_tasks(tmp_path, option):
     site.worker(option, "celery")
     task = site.imported().describe.options(queue="celery")
     assert ended(task.delay()).successful()
-    task = task.options()
-    task._settings["queue"] = "celery"  # A stored function may have the name.
-    assert ended(task.delay()).successful()
+    call = task._prepare((), {}, {})
+    registration = {**json.loads(call.registration), "queue": "celery"}  # A stored function may have the name.
+    call._replace(registration=json.dumps(registration)).submit()
+    assert ended(call.result).successful()
 
 
 @pytest.mark.parametrize("how", ["apply_async", "apply"])
@@ -75,7 +76,8 @@ def test_a_result_reports_its_outcome(tasks, how):
     assert (good.successful(), good.failed(), good.traceback) == (True, False, None)
     assert (bad.successful(), bad.failed()) == (False, True)
     assert "in look_up_automatically" in bad.traceback
-    assert (good.status()["status"], good.result(timeout=WAIT_SECONDS_MAX)) == ("COMPLETED", 7)
+    assert (good.status()["status"], good.result) == ("COMPLETED", 7)
+    assert good.state == "SUCCESS" and good.state == "COMPLETED" and bad.status == "FAILURE" and bad.state == "FAILED"
 
 
 def test_a_waiting_task_has_no_outcome(tasks):
@@ -86,21 +88,29 @@ def test_a_waiting_task_has_no_outcome(tasks):
 def test_a_traceback_begins_in_the_task(tasks):
     for task, args in [(tasks.look_up_card, ["card"]), (tasks.look_up_automatically, ["automatic", {}])]:
         assert ended(task.delay(*args)).traceback.splitlines()[1].endswith(f"in {task.__name__}")
-    assert ended(tasks.look_up_card.delay()).traceback.startswith("TypeError: look_up_card() missing")
+    unchecked = ringwise.App(tasks.app.name, set_as_current=False)
+    unchecked._connections = tasks.app._connections
+    assert ended(unchecked.send_task(tasks.look_up_card.name)).traceback.startswith("TypeError: look_up_card() missing")
 
 
 def test_run_calls_a_bound_task_in_this_process(tasks):
     assert tasks.describe.run(1) == [None, 0, [], {}, True]
 
 
-def test_an_app_refuses_only_the_settings_of_celery():
+def test_the_settings_of_celery_are_also_attributes_of_an_app():
     app = ringwise.App("settings")
-    for name, advice in [("beat_schedule", "add_periodic_task"), ("task_routes", "@app.task"), ("broker_url", "url=")]:
-        with pytest.raises(AttributeError, match=advice):
-            setattr(app, name, {})
-    for name in ("task_always_eager", "timezone", "conf", "task_count", "worker_pool", "beat"):
+    for name in ("task_time_limit", "task_always_eager", "timezone", "broker_url"):
+        setattr(app, name, 1)
+        assert getattr(app, name) == app.conf[name] == 1
+    for name in ("task_count", "worker_pool", "beat"):
         setattr(app, name, 1)
         assert getattr(app, name) == 1
+        assert name not in app.conf
+    with pytest.raises(ringwise.exceptions.ImproperlyConfigured, match="worker_max_tasks_per_child"):
+        app.worker_max_memory_per_child = 1
+    app.conf.result_expires = datetime.timedelta(days=2)
+    with pytest.raises(ringwise.exceptions.ImproperlyConfigured, match="--result-ttl"):
+        app.task(abs).delay(1)
 
 
 def test_an_invalid_eta_names_its_own_fault(tasks):

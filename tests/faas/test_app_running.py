@@ -275,7 +275,7 @@ def test_django_replaces_the_connections_of_async_code(tmp_path):
     ("options", "message"),
     [
         ({"max_retries": 5, "retry_on": OSError}, "use either max_retries"),
-        ({"base": object}, "around_task"),
+        ({"base": object}, "subclass of ringwise.Task"),
         ({"acks_late": False}, "idempotent"),
         ({"soft_time_limit": 9, "time_limit": 5}, "must not exceed"),
         ({"soft_time_limit": "9"}, "number of seconds"),

@@ -9,6 +9,7 @@
 use super::record::Record;
 use super::{AfterCommit, DATA_CORE, Store};
 use crate::data::{DataId, DataNeed, add_piece};
+use crate::functions::requested_delay;
 use crate::message::{Cx, Message};
 use crate::tasks::AttemptResult;
 use machine::{Blob, BlobRequest, Context, CoreId, Instant, Peer};
@@ -40,7 +41,9 @@ impl Store {
     /// [`TaskResult::value_data`](crate::tasks::TaskResult::value_data).
     pub(crate) fn detach_value(&mut self, result: &mut AttemptResult, cx: &mut impl Context) {
         let lengths = LARGE_RESULT_BYTES..=self.config.limits.data_length_max();
-        if self.config.is_durable() && lengths.contains(&result.value.len()) {
+        // The value of a requested retry holds the task's next payload, which the task's owner reads.
+        let is_retry = requested_delay(&result.classes).is_some();
+        if self.config.is_durable() && !is_retry && lengths.contains(&result.value.len()) {
             let value = core::mem::replace(&mut result.value, Blob::from(Vec::new()));
             let id = DataId(Sha256::digest(&value).into());
             result.data = result.data.iter().copied().chain([id]).collect();

@@ -37,7 +37,7 @@ def report(
     event = "failed" if countdown is None else f"is retried in {countdown:g} s"
     if is_expected or (error is None and countdown is not None):
         with contextlib.suppress(Exception):  # A broken handler must not replace the task's result.
-            logger.info("Task %s[%s] %s: %s", name, task_id, event, message, extra=extra)
+            logger.info("Task %s[%s] %s%s", name, task_id, event, "" if error is None else f": {message}", extra=extra)
         return
     error = RuntimeError(message) if error is None else error
     info = type(error), error, without_ours(error.__traceback__)

@@ -17,7 +17,7 @@ def classes_prefix(error: BaseException) -> bytes:
     return prefix(text.encode("utf-8", "replace")[:NAMES_BYTES_MAX])
 
 
-def retry_prefix(countdown: float, payload: bytes | None) -> bytes:
+def retry_prefix(countdown: float, payload: bytes | None = None) -> bytes:
     """Like `classes_prefix`, but requests a retry after `countdown` seconds, optionally with other arguments.
 
     Only an application may do that.
