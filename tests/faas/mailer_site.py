@@ -46,8 +46,8 @@ class Mailer:
 
 
 class OnFaas(Mailer, AppSite):
-    def __init__(self, folder: Path, store: str) -> None:
-        super().__init__(folder, "mailer", store)
+    def __init__(self, folder: Path, store: str, *options: object) -> None:
+        super().__init__(folder, "mailer", store, *options)
 
 
 class OnCelery(Mailer):

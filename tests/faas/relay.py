@@ -1,4 +1,4 @@
-"""A TCP relay that counts bytes and can limit the bandwidth."""
+"""A TCP relay that counts bytes, and can limit the bandwidth or break its connections."""
 
 import contextlib
 import socket
@@ -17,6 +17,7 @@ class Relay:
     def __init__(self, address, bytes_per_second=None):
         self.address, self.rate = address, bytes_per_second
         self.sent = self.returned = 0
+        self.connections, self.is_down = [], False
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"tcp://127.0.0.1:{self.listener.getsockname()[1]}"
 
@@ -28,10 +29,25 @@ class Relay:
         self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
 
+    @contextlib.contextmanager
+    def outage(self):
+        """Closes all connections, and also each new one during the block."""
+        self.is_down = True
+        for connection in self.connections:
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+        yield
+        self.is_down = False
+
     def accept(self):
         with contextlib.suppress(OSError):
             while True:
-                worker, service = self.listener.accept()[0], socket.create_connection(self.address)
+                worker = self.listener.accept()[0]
+                if self.is_down:
+                    worker.close()
+                    continue
+                service = socket.create_connection(self.address)
+                self.connections.append(worker)
                 for way in ((service, worker, "sent"), (worker, service, "returned")):
                     threading.Thread(target=self.carry, args=way, daemon=True).start()
 

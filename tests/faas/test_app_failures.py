@@ -95,7 +95,7 @@ def test_tasks_are_counted_by_name(site):
 def test_arguments_outlive_timeouts_crashes_and_restarts(site):
     tasks = site.imported()
     divide = tasks.named["send mail"]
-    hidden = ringwise.App("my shop", site.service.base, TOKEN, show_arguments=False).task(abs, name="send mail")
+    hidden = ringwise.App("my shop", site.service.base, TOKEN).task(abs, name="send mail")
     expected = {
         failed(divide.delay(7, divisor=0)): "(7, divisor=0)",
         failed(divide.delay(7, 0, blob=bytes(9 << 20))): f"(7, 0, blob={bytes(40)!r}…)",
@@ -114,7 +114,7 @@ def test_a_read_only_token_cannot_read_arguments(site):
     result = failed(site.imported().named["send mail"].delay(1, 0, password="private-word"))
     assert "private-word" in arguments(site, result)
     site.service.http.headers["Authorization"] = f"Bearer {READER}"
-    for route in ("arguments", "result", "output"):
+    for route in ("arguments", "result", "output", "app/payload"):
         assert site.service.get(f"/{route}/{result.id}").status_code == 403
     for path in ("", "tasks", "names", "functions", "groups", "workers", "metrics", f"status/{result.id}"):
         response = site.service.get(f"/{path}")

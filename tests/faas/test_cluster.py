@@ -107,7 +107,7 @@ def test_each_port_of_a_dispatcher_serves_only_its_routes(site):
 
 
 def test_credentials_work_and_stay_secret(site):
-    server = site.redis(maxmemory_policy="allkeys-lru")
+    server = site.redis()
     rights = ["~{faas}:*", "resetchannels", "&{faas}:*", "+@all", "-@dangerous", "+info"]
     server.ask("ACL", "SETUSER", "app", "on", f">{PASSWORD}", *rights)
     check_refused(f"serve -m push --store redis://{server.at}/99", "DB index is out of range")
@@ -125,7 +125,6 @@ def test_credentials_work_and_stay_secret(site):
     for service in services:
         state, seen = service.call(service.register(subprocess.getoutput), f"env; cat {file}")
         assert state == "COMPLETED" and "FAAS_TASK_ID" in seen, seen
-        wait_for_log(service, "may evict tasks and results: its maxmemory-policy is allkeys-lru")
         assert "s3cr" not in seen + service.process.logged()
 
 

@@ -52,7 +52,7 @@ class Rig(contextlib.ExitStack):
         The drain timeout is so long that the test fails if a shutdown waits for a running task.
         """
         http, dispatch = map(str, free_ports(2))
-        limits = ["--max-attempts", "1", "--drain-timeout", "10m", "--task-timeout", "10m"]
+        limits = ["--max-attempts", "1", "--drain-timeout", "10m"]
         faas = Faas("--dispatch-port", dispatch, *limits, store=store)
         faas.command[faas.command.index("--port") + 1] = http
         self.callback(faas.start().kill)

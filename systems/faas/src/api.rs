@@ -191,9 +191,10 @@ impl Api {
                 self.task_request(request, TaskRequest::Output(query), dispatcher, cx)?;
             }
             Endpoint::TaskArguments => self.task_request(request, TaskRequest::Arguments, dispatcher, cx)?,
+            Endpoint::TaskPayload => self.task_request(request, TaskRequest::Payload, dispatcher, cx)?,
             Endpoint::ManyResults => self.many_results(request, &dispatcher.store, cx)?,
-            Endpoint::CancelTasks | Endpoint::CancelQueued => {
-                self.cancel_tasks(request, &dispatcher.store, cx)?
+            Endpoint::CancelTasks(cancellation) => {
+                self.cancel_tasks(request, cancellation, &dispatcher.store, cx)?
             }
             Endpoint::CancelTask => self.task_request(request, TaskRequest::Cancel, dispatcher, cx)?,
             Endpoint::RetryTask => self.task_request(request, TaskRequest::Retry, dispatcher, cx)?,

@@ -73,6 +73,11 @@ fn split_name(text: &str) -> Option<(&str, &str)> {
     Some((name, rest.strip_prefix(' ').unwrap_or(rest)))
 }
 
+/// Returns the encoded name of the application in a label, or `None` if the label does not belong to an application.
+pub(crate) fn app_of(label: &str) -> Option<&str> {
+    split_name(label.strip_prefix(LABEL_PREFIX)?).map(|(app, _)| app)
+}
+
 /// Whether workers of this kind serve an application.
 pub(crate) fn is_app(kind: &WorkerKind) -> bool {
     kind.labels.first().is_some_and(|label| label.starts_with(LABEL_PREFIX))

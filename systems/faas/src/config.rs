@@ -32,6 +32,8 @@ pub struct Config {
     /// The limits on sizes, counts and times. With a shared store, those for each core apply to the whole store instead.
     pub limits: Limits,
 
+    /// Returns whether this machine has a live process with this ID.
+    pub is_process_alive: fn(u32) -> bool,
     /// Writes a line to the operator's log.
     pub log_line: fn(&str),
     /// Writes a warning to the operator's log.
@@ -228,11 +230,13 @@ pub struct Limits {
     pub result_ttl: Duration,
     /// The maximum number of results per core. The oldest are evicted, starting with those that a client has fetched.
     pub results_max: usize,
-    /// The timeout of a task whose request does not set one.
+    /// The timeout of a task whose request does not set one. Zero means no timeout.
     pub task_timeout: Duration,
+    /// A task that has run for this long is logged and counted as slow. Zero turns this off.
+    pub slow_task_time: Duration,
     /// The number of attempts, and the backoff between them, when a task's worker or process is lost.
     pub retries: RetryPolicy,
-    /// How long a worker that has tasks may be silent before it counts as lost.
+    /// How long a worker that has tasks may be silent or disconnected before it counts as lost.
     pub heartbeat_timeout: Duration,
     /// How long a client may wait for a result in one request.
     pub wait_max: Duration,
@@ -257,7 +261,7 @@ impl Default for Limits {
     /// | functions | 10,000 |
     /// | tasks per batch | 10,000 |
     /// | results per core | one million, kept for a day |
-    /// | task timeout | 60 s |
+    /// | task timeout | none, and a task is slow after 60 s |
     /// | attempts | 3, with a backoff of 50 ms to 5 s |
     /// | heartbeat timeout | 30 s |
     /// | wait per request | one hour |
@@ -273,7 +277,8 @@ impl Default for Limits {
             batch_max: 10_000,
             result_ttl: Duration::from_secs(24 * 3600),
             results_max: 1_000_000,
-            task_timeout: Duration::from_secs(60),
+            task_timeout: Duration::ZERO,
+            slow_task_time: Duration::from_secs(60),
             retries: RetryPolicy {
                 attempts_max: 3,
                 pause: Duration::from_millis(50),

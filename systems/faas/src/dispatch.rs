@@ -9,6 +9,7 @@ mod assignment;
 mod leases;
 mod lending;
 mod local_worker;
+mod lost_workers;
 mod offers;
 mod owners;
 pub mod protocol;
@@ -16,6 +17,7 @@ mod reserve;
 mod resuming;
 mod returns;
 mod sending;
+mod slow_tasks;
 mod starts;
 mod stopping;
 mod urgent_tasks;
@@ -34,6 +36,7 @@ use acknowledgements::Confirmations;
 use leases::HeldResult;
 use lending::Lending;
 use local_worker::LocalWorker;
+use lost_workers::Disconnected;
 use machine::{ConnId, Context, Instant, Rng};
 use offers::Offers;
 use resuming::Resuming;
@@ -56,6 +59,7 @@ pub(crate) struct Dispatcher {
     offers: Offers,
     pub returns: Returns,
     resuming: Resuming,
+    disconnected: Vec<Disconnected>,
     pub stopping: Stopping,
     confirmations: Confirmations,
     /// Whether all tasks are in a shared store, such as Redis, instead of being owned by the cores.
@@ -72,6 +76,8 @@ pub(crate) struct Dispatcher {
     requests: Vec<ConnId>,
     /// When to look for silent workers.
     check_at: Option<Instant>,
+    /// When to look for slow tasks.
+    slow_check_at: Option<Instant>,
     /// When to look for prefetched tasks that have started.
     starts_at: Option<Instant>,
     /// Results that are held back until their large values, which are stored separately, are durable.
@@ -93,6 +99,7 @@ impl Dispatcher {
             offers: Offers::default(),
             returns: Returns::default(),
             resuming: Resuming::default(),
+            disconnected: Vec::new(),
             stopping: Stopping::default(),
             confirmations: Confirmations::default(),
             has_shared_store: false,
@@ -103,6 +110,7 @@ impl Dispatcher {
             workers_changed: false,
             requests: Vec::new(),
             check_at: None,
+            slow_check_at: None,
             starts_at: None,
             held_results: Vec::new(),
             scratch: Vec::new(),

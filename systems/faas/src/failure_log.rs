@@ -1,6 +1,7 @@
-//! The lines in the operator's log about tasks that have failed or were interrupted.
+//! The lines in the operator's log about tasks that have failed, were interrupted or are slow.
 
 use crate::uuid::Uuid;
+use core::time::Duration;
 
 /// A function's name and a cause are each truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 500;
@@ -17,6 +18,14 @@ impl FailureLog {
     /// Logs that an attempt has ended without a result.
     pub(crate) fn interrupted(self, id: Uuid, function: &str, reason: &str) {
         (self.0)(&format!("task {id} ({}) was interrupted: {}", one_line(function), one_line(reason)));
+    }
+
+    /// Logs that an attempt is still running on the worker with this ID.
+    pub(crate) fn slow(self, id: Uuid, function: &str, worker: Uuid, elapsed: Duration) {
+        let (function, seconds) = (one_line(function), elapsed.as_secs());
+        (self.0)(&format!(
+            "task {id} ({function}) is slow: it has been running for {seconds} s on worker {worker}"
+        ));
     }
 }
 

@@ -8,11 +8,13 @@ pub(crate) use retry_filter::{
     RETRY_REQUEST, RetryFilter, requested_delay, requested_payload, split_classes,
 };
 
+use crate::apps;
 use crate::encoding::{BodyReader, InvalidBody, write_text};
 use crate::pickle;
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Blob, CoreId, Instant};
+use state::hash::hash64;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,9 +33,9 @@ pub(crate) struct FunctionSettings {
     pub queue: Option<Box<str>>,
     /// Environment variables, sorted by name. The API never returns their values.
     pub env: Arc<[(Box<str>, Box<str>)]>,
-    /// The maximum number of running tasks. The tasks of all functions with the same name count towards this limit.
+    /// The maximum number of running tasks. The tasks of all functions with the same `limit_key` count towards this limit.
     pub concurrency: Option<u32>,
-    /// How often tasks may start. The starts of all functions with the same name and any rate limit count towards this limit.
+    /// How often tasks may start. The starts of all functions with the same `limit_key` and any rate limit count towards this limit.
     pub rate_limit: Option<RateLimit>,
     pub retry_filter: RetryFilter,
 }
@@ -89,6 +91,8 @@ impl FunctionSettings {
 pub(crate) struct Function {
     /// The function's name, as chosen by its author.
     pub name: Box<str>,
+    /// The name with its module and class, by which limits tell functions of the same name apart. It may be empty.
+    pub qualified_name: Box<str>,
     /// The pickled callable.
     pub code: Blob,
     /// The Python version of the bytecode in the function's pickle, such as `3.11`. The field is `None` if any
@@ -118,6 +122,7 @@ impl Function {
         let python = non_empty(python);
         Self {
             name: name.into(),
+            qualified_name: Box::default(),
             code,
             python,
             settings,
@@ -125,6 +130,20 @@ impl Function {
             run_us: None,
             used: now,
             retired_by: None,
+        }
+    }
+
+    /// Returns the text that distinguishes unrelated functions of the same name. `qualifier` in `lua/functions.lua` does the same.
+    fn qualifier(&self) -> &str {
+        self.settings.queue.as_deref().and_then(apps::app_of).unwrap_or(&self.qualified_name)
+    }
+
+    /// Identifies the functions that share their limits: those with the same name, and the same application or qualified name.
+    pub(crate) fn limit_key(&self) -> u64 {
+        let key = hash64(self.name.as_bytes(), 0);
+        match self.qualifier() {
+            "" => key,
+            qualifier => hash64(qualifier.as_bytes(), key),
         }
     }
 
@@ -145,9 +164,9 @@ pub(crate) struct Functions {
     /// The names of evicted functions whose results are still stored, so that listings can be filtered by name. They are not logged.
     pub evicted_names: BTreeMap<Uuid, Box<str>>,
     last_use: Instant,
-    /// For each name, the number of functions with a concurrency limit, if there are any.
-    limited_names: BTreeMap<Box<str>, usize>,
-    /// Set when a name is added to `limited_names`.
+    /// For each `limit_key`, the number of functions with a concurrency limit, if there are any.
+    limited_keys: BTreeMap<u64, usize>,
+    /// Set when a key is added to `limited_keys`.
     pub has_new_limit: bool,
 }
 
@@ -156,7 +175,7 @@ impl Functions {
         let used = function.used;
         self.remove(id);
         if function.settings.concurrency.is_some() {
-            let count = self.limited_names.entry(function.name.clone()).or_default();
+            let count = self.limited_keys.entry(function.limit_key()).or_default();
             self.has_new_limit |= *count == 0;
             *count += 1;
         }
@@ -167,9 +186,9 @@ impl Functions {
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Function> {
         let function = self.by_id.remove(&id)?;
         if function.settings.concurrency.is_some()
-            && let Some((name, count @ 2..)) = self.limited_names.remove_entry(&function.name)
+            && let Some((key, count @ 2..)) = self.limited_keys.remove_entry(&function.limit_key())
         {
-            self.limited_names.insert(name, count - 1);
+            self.limited_keys.insert(key, count - 1);
         }
         Some(function)
     }
@@ -192,9 +211,19 @@ impl Functions {
         own.is_some_and(|own| **own == *name)
     }
 
-    /// Whether any function with this function's name has a concurrency limit.
+    /// Whether any function with this function's `limit_key` has a concurrency limit.
     pub(crate) fn is_counted(&self, id: Uuid) -> bool {
-        !self.limited_names.is_empty() && self.limited_names.contains_key(self.name(id))
+        !self.limited_keys.is_empty()
+            && self.get(id).is_some_and(|function| self.limited_keys.contains_key(&function.limit_key()))
+    }
+
+    /// Whether a call of `called` cannot be a repetition of a call of `earlier`, which may have been evicted. Other options or other code
+    /// make no difference, because a deployment may come between a submission and its repetition.
+    pub(crate) fn are_different(&self, earlier: Uuid, called: Uuid) -> bool {
+        self.get(called).is_some_and(|called| match self.get(earlier) {
+            Some(earlier) => earlier.limit_key() != called.limit_key(),
+            None => self.evicted_names.get(&earlier).is_some_and(|name| *name != called.name),
+        })
     }
 
     /// Finds a registered function with the same name, Python version, code and settings.
@@ -203,6 +232,7 @@ impl Functions {
             function.retired_by.is_none()
                 && function.code == wanted.code
                 && function.name == wanted.name
+                && function.qualified_name == wanted.qualified_name
                 && function.python == wanted.python
                 && function.settings == wanted.settings
         };

@@ -40,12 +40,19 @@ pub enum Message {
     Submission { number: u64, message: SubmissionMessage },
     /// A message about tasks whose results other tasks take as inputs.
     Pipeline(PipelineMessage),
-    /// A message about a task's permit to run under a limit. `name` is the hash of the name of the task's function.
+    /// A message about a task's permit to run under a limit. `name` is the `limit_key` of the task's function.
     Permit { name: u64, task: u128, message: PermitMessage },
     /// The response to an HTTP request that arrived on the receiving core, which sends it on to the client.
     Response { requester: Requester, status: u16, body: Vec<u8> },
     /// Announces a newly registered function. The receiver replies with `FunctionAdded`.
-    AddFunction { id: u128, name: String, python: String, settings: Vec<u8>, code: Vec<u8> },
+    AddFunction {
+        id: u128,
+        name: String,
+        qualified_name: String,
+        python: String,
+        settings: Vec<u8>,
+        code: Vec<u8>,
+    },
     /// Confirms an `AddFunction`.
     FunctionAdded { id: u128 },
     /// The sender proposes to evict these functions. None of them has been used on the sending core after the time
@@ -119,8 +126,8 @@ pub enum Message {
     ResultsPart { number: u64, is_stalled: bool, results: Vec<u8> },
     /// Ends a `Results` request. `is_used` is true if the client's response included the receiver's part.
     ResultsEnd { number: u64, is_used: bool },
-    /// Cancels these tasks, which the receiver owns, or only the queued ones among them. The reply is a `QueryPart`.
-    CancelTasks { number: u64, only_queued: bool, tasks: Vec<u128> },
+    /// Cancels these tasks, which the receiver owns. The reply is a `QueryPart`.
+    CancelTasks { number: u64, cancellation: Cancellation, tasks: Vec<u128> },
     /// A query to all cores. See `api/broadcast_query.rs`.
     Query { number: u64, topic: u8 },
     /// Asks for the receiver's tasks that match the filter. The reply is a `QueryPart`.
@@ -266,6 +273,10 @@ pub struct CallOptions {
     pub priority: i8,
     /// Whether the client can fetch large parts of the result by hash.
     pub reads_data: bool,
+    /// No attempt starts once this many milliseconds have passed since the task was accepted.
+    pub expires_ms: Option<u64>,
+    /// Whether no client will fetch the return value. The result then counts as fetched, so it is evicted before wanted results.
+    pub ignores_result: bool,
 }
 
 impl From<&ArchivedCallOptions> for CallOptions {
@@ -276,6 +287,8 @@ impl From<&ArchivedCallOptions> for CallOptions {
             delay_ms: it.delay_ms.to_native(),
             priority: it.priority,
             reads_data: it.reads_data,
+            expires_ms: it.expires_ms.as_ref().map(|millis| millis.to_native()),
+            ignores_result: it.ignores_result,
         }
     }
 }
@@ -318,10 +331,33 @@ pub enum TaskRequest {
     Output(OutputQuery),
     /// Returns the short form of a failed task's arguments.
     Arguments,
+    /// Returns the pickled arguments of an application's unfinished task.
+    Payload,
     /// Cancels the task.
     Cancel,
     /// Retries a task that has used up its attempts.
     Retry,
+}
+
+/// How a request to cancel tasks treats those that a worker has received.
+#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cancellation {
+    /// They are cancelled too, which kills their processes.
+    All,
+    /// They are left alone.
+    Queued,
+    /// They may finish their attempt, but get no further one.
+    Revoke,
+}
+
+impl From<&ArchivedCancellation> for Cancellation {
+    fn from(it: &ArchivedCancellation) -> Self {
+        match it {
+            ArchivedCancellation::All => Self::All,
+            ArchivedCancellation::Queued => Self::Queued,
+            ArchivedCancellation::Revoke => Self::Revoke,
+        }
+    }
 }
 
 /// The parameters of a request for output.
@@ -344,6 +380,7 @@ impl From<&ArchivedTaskRequest> for TaskRequest {
                 wait_ms: query.wait_ms.to_native(),
             }),
             ArchivedTaskRequest::Arguments => Self::Arguments,
+            ArchivedTaskRequest::Payload => Self::Payload,
             ArchivedTaskRequest::Cancel => Self::Cancel,
             ArchivedTaskRequest::Retry => Self::Retry,
         }

@@ -77,6 +77,11 @@ pub(crate) fn write(core: CoreId, api: &Api, dispatcher: &Dispatcher, into: &mut
         sizes.held as i64,
     );
     into.gauge("faas_tasks_running", "tasks running in a slot", sizes.running as i64);
+    into.gauge(
+        "faas_tasks_slow",
+        "tasks running for longer than --slow-task-time",
+        dispatcher.slow_tasks() as i64,
+    );
     into.gauge("faas_tasks", "stored tasks, including ended ones", sizes.tasks as i64);
     into.gauge("faas_bytes", "bytes of payloads and results", (sizes.task_bytes + sizes.result_bytes) as i64);
     into.gauge("faas_task_bytes", "bytes used by queued and running tasks", sizes.task_bytes as i64);

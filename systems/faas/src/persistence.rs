@@ -15,6 +15,7 @@ mod permits;
 mod pipelines;
 mod record;
 mod recovery;
+mod revocation;
 mod semaphore;
 mod semaphores;
 mod snapshot;
@@ -60,7 +61,7 @@ use submissions::Staged;
 /// The core that logs large arguments and results, and decides which of them are removed.
 const DATA_CORE: CoreId = CoreId(0);
 
-/// A task that no worker can run is ended with an error. At most this many tasks are ended for that reason in one event.
+/// One event ends at most this many tasks that no worker can run or that have expired.
 const REFUSED_MAX: usize = 1000;
 
 /// How long an idempotency key is remembered, and the maximum number of keys per core.
@@ -93,8 +94,8 @@ pub(crate) struct Store {
     /// their tasks hold. See the modules `pipelines` and `permits`.
     recovering_cores: u16,
     pub worker_kinds: WorkerKinds,
-    /// The number of tasks that were failed in this event because no worker can run them, and the time at which to look
-    /// for more such tasks.
+    /// The number of tasks that were ended in this event because no worker can run them or because they have expired, and the time at
+    /// which to look for more such tasks.
     refused: (usize, Option<Instant>),
     /// Maps each idempotency key to its task.
     idempotency_keys: Keys<Uuid>,
@@ -212,24 +213,30 @@ impl Store {
         self.refused.1
     }
 
-    /// Whether no task may be leased, because its attempt number could not be logged. Such a task would occupy a slot and a permit
-    /// without running.
+    /// Whether no task may be leased in this event. Either the event has reached `REFUSED_MAX`, or an attempt number could not be logged,
+    /// so that the task would occupy a slot and a permit without running.
     pub(crate) fn is_paused(&self) -> bool {
-        !self.log.takes_records()
+        !self.log.takes_records() || (self.refused.0 >= REFUSED_MAX && self.refused.1.is_some())
     }
 
     /// Leases the next task to `holder`. If the holder is another core, tasks that its free workers cannot run are
     /// skipped.
     ///
-    /// A task is held back instead if it still needs another task's result, or a permit under its function's limits. If `holder`
-    /// is a worker, this method then returns `None` even if more tasks are ready, because the next task may need a different worker.
+    /// A task is held back instead if it still needs another task's result, or a permit under its function's limits, and it is
+    /// cancelled if it has expired. If `holder` is a worker, this method then returns `None` even if more tasks are ready, because the next
+    /// task may need a different worker.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Cx) -> Option<LeasedTask> {
         if self.is_paused() {
             return None;
         }
         if let LeaseHolder::Core(core) = holder {
-            while self.next_rank_for(core).is_some() && self.hold_next() {}
-        } else if self.hold_next() {
+            while self.next_rank_for(core).is_some() && (self.cancel_next_if_unwanted(cx) || self.hold_next())
+            {
+                if self.is_paused() {
+                    return None;
+                }
+            }
+        } else if self.cancel_next_if_unwanted(cx) || self.hold_next() {
             return None;
         }
         let task = self.tasks.lease_next(holder, self.core, cx.wall_time())?;
@@ -328,6 +335,7 @@ impl Store {
         if self.tasks.give_back(attempt, holder) {
             self.return_permit(attempt.task);
             self.log.append(&Record::Returned { id: attempt.task, attempt: attempt.number }, None, cx);
+            self.cancel_if_unwanted(attempt.task, cx);
         }
     }
 
@@ -353,7 +361,11 @@ impl Store {
                 self.tasks.replace_payload(id, payload);
                 self.log.append(&Record::Payload { id, payload }, None, cx);
             }
-            return self.log.append(&Record::RetryLater { id, retried, not_before }, None, cx);
+            self.log.append(&Record::RetryLater { id, retried, not_before }, None, cx);
+            let error = self.tasks.set_last_error(id, &result.output.error);
+            self.log.append(&Record::LastError { id, error }, None, cx);
+            self.cancel_if_unwanted(id, cx);
+            return;
         }
         if self.tasks.complete(result, holder, cx.wall_time()) {
             self.log_end(result.attempt.task, cx);
@@ -377,6 +389,7 @@ impl Store {
                 self.report_interrupted(id, reason);
                 self.release_permit(id);
                 self.log.append(&Record::Lost { id, attempts }, None, cx);
+                self.cancel_if_unwanted(id, cx);
             }
             Some((Lost::Dead, attempts)) => {
                 let limit = self.config.limits.retries.attempts_max;
@@ -465,7 +478,8 @@ impl Store {
     /// Whether a full disk keeps the task from starting, or its result from being published.
     pub(crate) fn is_stalled(&self, id: Uuid) -> bool {
         let is_queued = || matches!(self.tasks.find(id), Some((_, TaskState::Queued)));
-        (self.is_paused() && (is_queued() || self.tasks.ending(id).is_some())) || self.stalled.contains(&id)
+        (!self.log.takes_records() && (is_queued() || self.tasks.ending(id).is_some()))
+            || self.stalled.contains(&id)
     }
 
     /// Records that a task's attempt number or result data cannot be stored, so that its waiting clients get an error.

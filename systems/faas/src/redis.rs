@@ -68,6 +68,8 @@ enum Request {
     Optional,
     MasterAddress,
     Info,
+    /// `INFO memory`, which is repeated, because the policy for eviction can change at any time.
+    MemoryInfo,
     TrialWrite,
     LoadScript,
     /// `CLUSTER NODES`, to find the node of a redirection whose host is unknown.
@@ -107,6 +109,7 @@ pub(crate) struct Redis {
     events: VecDeque<Event>,
     has_connected: bool,
     outage: Outage,
+    eviction_problem: Option<String>,
     log: fn(&str),
 }
 
@@ -142,6 +145,7 @@ impl Redis {
             events: VecDeque::new(),
             has_connected: false,
             outage: Outage::default(),
+            eviction_problem: None,
             log,
         }
     }
@@ -160,6 +164,11 @@ impl Redis {
     /// Returns why the client is not connected.
     pub(crate) fn problem(&self) -> Problem {
         self.outage.problem.clone().unwrap_or_else(|| "the store is not connected yet".into())
+    }
+
+    /// Checks that the server would not evict a new task. A change of its settings is noticed within `PING_INTERVAL`.
+    pub(crate) fn check_eviction(&self) -> Result<(), &str> {
+        self.eviction_problem.as_deref().map_or(Ok(()), Err)
     }
 
     /// Returns the total size of the unanswered commands. The client does not limit this size, so the caller must.
@@ -272,6 +281,7 @@ impl Redis {
     /// Pings the idle sockets of an established session. If the connection to the Sentinel was lost, dials the next Sentinel.
     fn ping(&mut self, cx: &mut impl Context) {
         self.state = State::Connected { ping_at: cx.now() + PING_INTERVAL };
+        self.socket(Link::Commands).send(Request::MemoryInfo, &[b"INFO", b"memory"], cx);
         for socket in self.sockets.values_mut().filter(|socket| socket.pending() == 0) {
             socket.send(Request::Optional, &[b"PING"], cx);
         }

@@ -276,10 +276,11 @@ impl Faas {
                 let body = blob.map_or(ResponseBody::Bytes(body), ResponseBody::Blob);
                 api.respond_with(Requester::from(requester).id(), status.to_native(), body, cx);
             }
-            ArchivedMessage::AddFunction { id, name, python, settings, code } => {
+            ArchivedMessage::AddFunction { id, name, qualified_name, python, settings, code } => {
                 let settings =
                     FunctionSettings::from_bytes(settings).expect("another core encoded the settings");
                 let function = Function::new(name, python, unpack(code, blob), settings, cx.now());
+                let function = Function { qualified_name: qualified_name.as_str().into(), ..function };
                 dispatcher.store.functions.add(uuid(id), function);
                 cx.send_to_core(from, Message::FunctionAdded { id: id.to_native() });
             }
@@ -330,9 +331,9 @@ impl Faas {
             ArchivedMessage::ResultsEnd { number, is_used } => {
                 api.on_results_end(from, number.to_native(), *is_used, &mut dispatcher.store);
             }
-            ArchivedMessage::CancelTasks { number, only_queued, tasks } => {
+            ArchivedMessage::CancelTasks { number, cancellation, tasks } => {
                 let query = (from, number.to_native());
-                api.on_cancel_tasks(query, tasks.iter().map(uuid), *only_queued, dispatcher, cx);
+                api.on_cancel_tasks(query, tasks.iter().map(uuid), cancellation.into(), dispatcher, cx);
             }
             ArchivedMessage::AddData { id } => dispatcher.store.on_data(from, DataId(*id), blob, cx),
             ArchivedMessage::DataAdded { id } => {

@@ -12,6 +12,7 @@ mod results;
 mod resuming;
 mod retention;
 mod retries;
+mod revocation;
 mod task;
 mod waiters;
 
@@ -23,7 +24,8 @@ pub(crate) use queue::at_limit;
 pub(crate) use results::failure;
 pub(crate) use resuming::RESUME_GRACE;
 use retention::EndedTasks;
-pub(crate) use retries::given_up;
+pub(crate) use retries::{LAST_ERROR_BYTES_MAX, given_up};
+pub(crate) use revocation::{EXPIRED, REVOKED};
 pub(crate) use task::{
     Attempt, AttemptResult, Call, CallOptions, LastAttempt, LeaseHolder, LeasedTask, Outcome, Owner, Stage,
     StateName, Submission, Task, TaskOutput, TaskResult, TaskState, Times,

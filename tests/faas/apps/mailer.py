@@ -9,7 +9,7 @@ from pathlib import Path
 if broker := os.environ.get("BROKER"):
     import celery
 
-    app = celery.Celery("mailer", broker=broker)
+    app = celery.Celery("mailer", broker=broker, backend=broker)
 else:
     import ringwise
 
@@ -29,6 +29,12 @@ def send(name):
     while Path(f"hold-{name}").exists():
         time.sleep(0.01)
     note(f"end-{name}")
+
+
+@app.task(bind=True, max_retries=1)
+def send_twice(self, name):
+    send(f"{name}{self.request.retries}")
+    raise self.retry(countdown=0)
 
 
 @app.task

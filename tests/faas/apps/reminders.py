@@ -6,7 +6,7 @@ import time
 from ringwise import App
 
 NAMES = ["send mail", "billing/run: März, 請求 🧾", 'a "b" \\ {c}+%20', "<img src=x onerror=alert(1)>", "two\nlines\0"]
-app = App("my shop", outage_timeout=60)
+app = App("my shop", outage_timeout=60, show_arguments=True)
 
 
 def divide(dividend, divisor=1, **_):

@@ -16,7 +16,7 @@ pub(super) const HELP: Help = Help {
             common: "port listen mode workers dispatch-port data store python allow-network auth-file tls-cert config",
             headings: &[
                 ("Local workers", "preload pythonpath mount label worker-args allow-unrestricted"),
-                ("Tasks", "task-timeout max-attempts result-ttl heartbeat-timeout"),
+                ("Tasks", "task-timeout slow-task-time max-attempts result-ttl heartbeat-timeout"),
                 ("Limits", "tasks-max bytes-max body-max batch-max results-max functions-max data-*"),
                 ("Shared store", "store-* no-dispatcher metrics-port"),
                 (

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod help;
+mod readiness;
 mod restrictions;
 mod serve;
 mod trial;

@@ -2,10 +2,10 @@
 //! `faas dispatcher`, which only dispatches.
 
 mod drain;
-mod readiness;
 mod store;
 
 use super::worker;
+use crate::readiness;
 use clap::Args;
 use cli::doctor;
 use cli::network::ports::{Guard, MainPort, Ports, no_port, tls_field};
@@ -174,13 +174,16 @@ struct LimitOptions {
     /// Maximum number of stored results. At the limit, the oldest are evicted, starting with results that were already fetched
     #[arg(long, env = "RINGWISE_RESULTS_MAX", default_value_t = 1_000_000, value_name = "COUNT")]
     results_max: usize,
-    /// Time limit for a task that does not set its own ("timeout_s")
-    #[arg(long, env = "RINGWISE_TASK_TIMEOUT", default_value = "60s", value_parser = values::span)]
-    task_timeout: Duration,
+    /// Time limit for a task that does not set its own ("timeout_s") [default: no limit]
+    #[arg(long, env = "RINGWISE_TASK_TIMEOUT", value_parser = values::span)]
+    task_timeout: Option<Duration>,
+    /// Run time after which a task is logged and counted as slow; 0 turns this off
+    #[arg(long, env = "RINGWISE_SLOW_TASK_TIME", default_value = "60s", value_parser = values::span)]
+    slow_task_time: Duration,
     /// Maximum number of attempts for a task whose worker or slot is lost. After the last attempt, the task fails
     #[arg(long, env = "RINGWISE_MAX_ATTEMPTS", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_attempts: u32,
-    /// Time after which a worker that has tasks but sends no messages is considered lost
+    /// Time after which a worker that has tasks is considered lost if it is silent or disconnected
     #[arg(long, env = "RINGWISE_HEARTBEAT_TIMEOUT", default_value = "30s", value_parser = values::span)]
     heartbeat_timeout: Duration,
 }
@@ -222,7 +225,8 @@ impl ServiceOptions {
             batch_max: limits.batch_max,
             result_ttl: limits.result_ttl,
             results_max: share(limits.results_max),
-            task_timeout: limits.task_timeout,
+            task_timeout: limits.task_timeout.unwrap_or_default(),
+            slow_task_time: limits.slow_task_time,
             retries: RetryPolicy { attempts_max: limits.max_attempts, ..Limits::default().retries },
             heartbeat_timeout: limits.heartbeat_timeout,
             ..Limits::default()
@@ -444,6 +448,7 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
             None if data.is_some() => Storage::Log,
             None => Storage::Memory,
         },
+        is_process_alive,
         log_line: |line| logs::say(Level::Info, line),
         log_warning: |line| logs::say(Level::Warn, line),
     };
@@ -491,5 +496,14 @@ mod tests {
             "mount = '/a:/b'\npythonpath = '/c:/d'\npreload = 'math,json'\nworker-args = '--slot-cpu 1h'";
         assert_eq!(worker_command_line(arrays), expected);
         assert_eq!(worker_command_line(strings), expected);
+    }
+}
+
+/// Whether this machine has a process with this ID that is not a zombie.
+fn is_process_alive(pid: u32) -> bool {
+    match std::fs::read(format!("/proc/{pid}/stat")) {
+        // The state follows the process's name, which is in parentheses.
+        Ok(stat) => !matches!(stat.rsplit(|byte| *byte == b')').next(), Some([b' ', b'Z' | b'X', ..])),
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
     }
 }

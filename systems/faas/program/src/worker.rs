@@ -3,7 +3,7 @@
 mod app;
 mod files;
 
-use super::trial;
+use super::{readiness, trial};
 use clap::{ArgGroup, Args, FromArgMatches as _};
 use cli::doctor;
 use cli::options::sizes;
@@ -30,6 +30,9 @@ use tls::TlsConfig;
 
 /// The maximum number of slots per worker. Each slot takes two processes and a connection.
 const SLOTS_MAX: u16 = 1024;
+
+/// Stands for no limit on a shutdown, for which the runtime needs a deadline.
+const ENDLESS: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// The maximum length of a label, in bytes.
 const LABEL_MAX: usize = 255;
@@ -100,9 +103,9 @@ pub(super) struct Worker {
     /// Format of the log on standard error
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     log_format: logs::Format,
-    /// How long running tasks may take to finish after SIGTERM
-    #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "80s", value_parser = values::span)]
-    drain_timeout: Duration,
+    /// How long running tasks may take to finish after SIGTERM [default: no limit]
+    #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", value_parser = values::span)]
+    drain_timeout: Option<Duration>,
     /// Time that the idle worker polls for work before it sleeps, in microseconds
     #[arg(long, env = "RINGWISE_SPIN_US", default_value_t = 0)]
     spin_us: u64,
@@ -134,7 +137,7 @@ struct SandboxLimits {
     #[arg(long, env = "RINGWISE_SLOT_FILE_MIB", default_value_t = 1024, value_parser = sizes::mebibytes)]
     slot_file_mib: u64,
     /// Limit on the CPU time that a process may use for one task
-    #[arg(long, env = "RINGWISE_SLOT_CPU", default_value = "5m", value_parser = values::span)]
+    #[arg(long, env = "RINGWISE_SLOT_CPU", default_value = "0", value_parser = values::span)]
     slot_cpu: Duration,
     /// Limit on the processes and threads of a slot
     #[arg(long, env = "RINGWISE_SLOT_PROCESSES", default_value_t = 64)]
@@ -277,6 +280,7 @@ impl Worker {
             directory: directory.display().to_string().into(),
             files: Arc::new(WorkerFiles),
             data_bytes_max: sandbox.data_cache_mib.saturating_mul(MIB),
+            on_ready: readiness::report,
             log_line: |line| logs::say(Level::Info, line),
             log_warning: |line| logs::say(Level::Warn, line),
         })
@@ -413,15 +417,16 @@ fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<()
         None => plan.use_one_core(&[], std::process::id() as usize),
     }
     plan.supervisor = Some(supervisor);
-    plan.shutdown_timeout = cli.drain_timeout;
+    plan.shutdown_timeout = cli.drain_timeout.unwrap_or(ENDLESS);
     plan.spin = Duration::from_micros(cli.spin_us);
     plan.warn = |sentence| logs::say(Level::Warn, sentence);
     plan.limits.output_max = 256 * 1024 * 1024;
-    plan.on_ready = Box::new(move || {
-        let pid = std::process::id();
-        let ready = format!("READY worker mode={mode} slots={slots} service={service} pid={pid}");
-        logs::ready(&ready);
-    });
+    let pid = std::process::id();
+    readiness::announce_after(
+        2,
+        format!("READY worker mode={mode} slots={slots} service={service} pid={pid}"),
+    );
+    plan.on_ready = Box::new(readiness::report);
     reactor::run::<worker::Worker>(plan)?;
     logs::say(Level::Info, "drained");
     Ok(())

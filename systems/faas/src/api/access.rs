@@ -52,7 +52,7 @@ impl Api {
     }
 }
 
-/// Cuts the `error` of each task in a response of `/status` or `/tasks` at its first colon, which leaves the type of an exception.
+/// Cuts the errors of each task in a response of `/status` or `/tasks` at their first colon, which leaves the type of an exception.
 /// The exception's message is part of the task's result, and often quotes arguments or environment variables.
 pub(super) fn without_error_details(body: &ResponseBody<'_>) -> Vec<u8> {
     let body: &[u8] = match body {
@@ -60,8 +60,10 @@ pub(super) fn without_error_details(body: &ResponseBody<'_>) -> Vec<u8> {
         ResponseBody::Blob(blob) => blob,
     };
     let shorten = |task: &mut Value| {
-        if let Some(Value::String(error)) = task.get_mut("error") {
-            error.truncate(error.find(':').unwrap_or(error.len()));
+        for field in ["error", "last_error"] {
+            if let Some(Value::String(error)) = task.get_mut(field) {
+                error.truncate(error.find(':').unwrap_or(error.len()));
+            }
         }
     };
     let mut response: Value = serde_json::from_slice(body).unwrap_or_default();

@@ -45,6 +45,7 @@ impl Api {
         let message = Message::AddFunction {
             id: id.0,
             name: function.name.to_string(),
+            qualified_name: function.qualified_name.to_string(),
             python: function.python.as_deref().unwrap_or_default().to_owned(),
             settings: function.settings.to_bytes(),
             code,

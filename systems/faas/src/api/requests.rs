@@ -44,7 +44,9 @@ pub(super) fn registration(
         decoded.unwrap_or_else(|_| form.payload.as_bytes().to_vec())
     };
     check_length(&code)?;
-    Ok(Function::new(&form.name, &form.python.unwrap_or_default(), Blob::from(code), settings, now))
+    let function =
+        Function::new(&form.name, &form.python.unwrap_or_default(), Blob::from(code), settings, now);
+    Ok(Function { qualified_name: validation::qualified_name(body)?, ..function })
 }
 
 /// Checks that the runtime is supported. The default is Python.

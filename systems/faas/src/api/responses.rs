@@ -7,7 +7,7 @@ pub(super) use groups::{
     GroupSummary, NAMES_MAX, group, group_forgotten, groups, is_listed_name, names, unknown_group,
 };
 pub(super) use refusals::{
-    already_ended, id_of_function, not_retriable, queue_full, too_large, too_many_functions,
+    already_ended, id_of_function, id_of_other_task, not_retriable, queue_full, too_large, too_many_functions,
 };
 
 use super::validation::ValidationError;
@@ -41,6 +41,9 @@ pub(super) struct TaskView<'a> {
     pub function: &'a str,
     pub state: TaskState<'a>,
     pub attempts: u32,
+    /// The number of retries after exceptions, and the latest of those exceptions if the task has not ended.
+    pub retried: u16,
+    pub last_error: Option<&'a str>,
     pub times: Times,
     /// The current time and the end of a delayed task's delay, in Unix microseconds by the same clock as `times`.
     pub now: u64,
@@ -51,7 +54,7 @@ pub(super) struct TaskView<'a> {
 
 impl<'a> TaskView<'a> {
     pub(super) fn new(task: &'a Task, state: TaskState<'a>, store: &'a Store, now: Now) -> Self {
-        let Task { id, ref call, attempts, times, .. } = *task;
+        let Task { id, ref call, attempts, retried, times, .. } = *task;
         let function = store.functions.name(call.function);
         let group = call.group().map(|group| &*group.name);
         Self {
@@ -60,6 +63,8 @@ impl<'a> TaskView<'a> {
             function,
             state,
             attempts,
+            retried,
+            last_error: task.last_error.as_deref(),
             times,
             now: now.wall.micros(),
             delayed_until: store.tasks.delayed_until(task, now),
@@ -90,7 +95,15 @@ impl<'a> TaskView<'a> {
             let _ =
                 write!(into, ",\"elapsed_s\":{:.6}", self.now.saturating_sub(self.times.sent) as f64 / 1e6);
         }
-        let Some(result) = state.result() else { return };
+        if self.retried > 0 {
+            let _ = write!(into, ",\"retries\":{}", self.retried);
+        }
+        let Some(result) = state.result() else {
+            if let Some(error) = self.last_error.filter(|error| !error.is_empty()) {
+                let _ = write!(into, ",\"last_error\":{}", quoted(error));
+            }
+            return;
+        };
         if !result.output.error.is_empty() {
             let _ = write!(into, ",\"error\":{}", quoted(&result.output.error));
         }
@@ -370,7 +383,7 @@ pub(super) fn changed(id: Uuid, status: &str) -> Response {
     ok(format!("{{\"task_id\":\"{id}\",\"status\":\"{status}\"}}"))
 }
 
-/// The response to `POST /cancel` or `POST /cancel/queued`. For the latter, `ids` has the IDs of the cancelled tasks as
+/// The response to `POST /cancel`, `/cancel/queued` or `/revoke`. For the last two, `ids` has the IDs of the cancelled tasks as
 /// JSON strings.
 pub(super) fn cancelled(count: u64, ids: Option<&[String]>) -> String {
     match ids {

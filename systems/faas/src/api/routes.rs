@@ -3,6 +3,7 @@
 use super::responses;
 use crate::apps::FunctionKind;
 use crate::config::Config;
+use crate::message::Cancellation;
 use web::{Asset, BodyRule, HttpConfig, HttpServer, Method, Route, Slash};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,9 +17,9 @@ pub(crate) enum Endpoint {
     TaskResult,
     TaskOutput,
     TaskArguments,
+    TaskPayload,
     ManyResults,
-    CancelTasks,
-    CancelQueued,
+    CancelTasks(Cancellation),
     PutData,
     GetData,
     CancelTask,
@@ -33,12 +34,12 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// Returns the kind of function that the route may register or call.
+    /// Returns the kind of function that the route may register, call or read.
     pub(super) fn function_kind(self) -> FunctionKind {
-        if let Self::RegisterFunction(kind) | Self::Execute(kind) = self {
-            kind
-        } else {
-            FunctionKind::Pickled
+        match self {
+            Self::RegisterFunction(kind) | Self::Execute(kind) => kind,
+            Self::TaskPayload => FunctionKind::App,
+            _ => FunctionKind::Pickled,
         }
     }
 }
@@ -74,9 +75,13 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::get("/result/{id}", Endpoint::TaskResult).read_only().for_readers(false),
         Route::get("/output/{id}", Endpoint::TaskOutput).read_only().for_readers(false),
         Route::get("/arguments/{id}", Endpoint::TaskArguments).read_only().for_readers(false),
+        Route::get("/app/payload/{id}", Endpoint::TaskPayload).read_only().for_readers(false),
         Route::post("/results", Endpoint::ManyResults).body(BodyRule::Whole(TASK_IDS_BODY)),
-        Route::post("/cancel", Endpoint::CancelTasks).body(BodyRule::Whole(TASK_IDS_BODY)),
-        Route::post("/cancel/queued", Endpoint::CancelQueued).body(BodyRule::Whole(TASK_IDS_BODY)),
+        Route::post("/cancel", Endpoint::CancelTasks(Cancellation::All)).body(BodyRule::Whole(TASK_IDS_BODY)),
+        Route::post("/cancel/queued", Endpoint::CancelTasks(Cancellation::Queued))
+            .body(BodyRule::Whole(TASK_IDS_BODY)),
+        Route::post("/revoke", Endpoint::CancelTasks(Cancellation::Revoke))
+            .body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::new(Method::Put, "/data/{id}", Endpoint::PutData)
             .body(BodyRule::Parts(config.limits.data_length_max() as u64)),
         Route::get("/data/{id}", Endpoint::GetData).read_only().for_readers(false),

@@ -33,6 +33,7 @@ enum Pending {
     Change(Change),
     Status(Uuid),
     Arguments(Uuid),
+    Payload(Uuid),
     Listing(Pages),
     Group(String),
     Workers,
@@ -142,13 +143,14 @@ impl SharedApi {
                 change(changes::register(request, &self.config, &mut self.ids, now)?)
             }
             Endpoint::Execute(_) | Endpoint::ExecuteBatch => {
+                self.store.redis().check_eviction().map_err(|why| refusal(507, why))?;
                 let submission = changes::submit(request, &self.config, &mut self.ids)?;
                 self.store.expect_work();
                 change(submission)
             }
             Endpoint::CancelTask => change(changes::cancel_one(task_id()?, &self.config)),
-            Endpoint::CancelTasks | Endpoint::CancelQueued => {
-                change(changes::cancel_many(request, &self.config)?)
+            Endpoint::CancelTasks(cancellation) => {
+                change(changes::cancel_many(request, cancellation, &self.config)?)
             }
             Endpoint::RetryTask => change(changes::retry(task_id()?)),
             Endpoint::ForgetGroup => change(changes::forget_group(requests::group_name(request))),
@@ -158,6 +160,9 @@ impl SharedApi {
             Endpoint::TaskArguments => {
                 let id = task_id()?;
                 Step::Run(Operation::payload_end(id, arguments::TAIL_BYTES), Pending::Arguments(id))
+            }
+            Endpoint::TaskPayload => {
+                task_id().map(|id| Step::Run(Operation::unfinished_call(id), Pending::Payload(id)))?
             }
             Endpoint::TaskResult => {
                 let wait = Duration::from_millis(requests::wait_ms(request, &self.config)?);
@@ -260,6 +265,10 @@ impl SharedApi {
             },
             Pending::Status(id) => views::status(id, reply, dispatcher.missing_worker(), config).into(),
             Pending::Arguments(id) => views::arguments(id, reply, config).into(),
+            Pending::Payload(id) if reply.number() == 0 => {
+                responses::unknown_task(&config.compatibility, id).into()
+            }
+            Pending::Payload(_) => arguments::payload(reply.call().as_ref()).into(),
             Pending::Listing(mut pages) => {
                 if pages.add(reply) {
                     views::listing(pages, config).into()

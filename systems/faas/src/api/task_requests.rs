@@ -5,7 +5,7 @@ use super::responses::{self, DISK_FULL, TaskView, refusal};
 use super::routes::Endpoint;
 use super::{Api, Reader, arguments, validation};
 use crate::dispatch::Dispatcher;
-use crate::message::{Cx, Message, Requester, Response, TaskRequest};
+use crate::message::{Cancellation, Cx, Message, Requester, Response, TaskRequest};
 use crate::persistence::{AfterCommit, Store};
 use crate::tasks::{StateName, TaskState};
 use crate::uuid::Uuid;
@@ -66,6 +66,7 @@ impl Api {
             }
             TaskRequest::Output(query) => return self.respond_output(id, (requester, query), dispatcher, cx),
             TaskRequest::Arguments => arguments::response(state.name(), &task.call.payload),
+            TaskRequest::Payload => arguments::payload(state.result().is_none().then_some(&task.call)),
             TaskRequest::Retry => {
                 let inputs = task.call.inputs().to_vec();
                 return self.on_retry(requester, id, inputs, &mut dispatcher.store, cx);
@@ -105,10 +106,11 @@ impl Api {
         }
     }
 
-    /// Handles `POST /cancel` and `POST /cancel/queued`. The second route does not cancel running tasks.
+    /// Handles `POST /cancel`, `/cancel/queued` and `/revoke`.
     pub(super) fn cancel_tasks(
         &mut self,
         request: &Request<'_, Endpoint>,
+        cancellation: Cancellation,
         store: &Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
@@ -119,14 +121,13 @@ impl Api {
             .iter()
             .flat_map(|(owner, tasks)| tasks.chunks(CANCEL_STEP).map(move |step| (*owner, step.to_vec())))
             .collect();
-        let only_queued = request.to == Endpoint::CancelQueued;
-        let topic = if only_queued { Topic::CancelledQueued } else { Topic::Cancelled };
+        let topic = if cancellation == Cancellation::All { Topic::Cancelled } else { Topic::CancelledQueued };
         let number = self.begin_query(request.id, topic, steps.len().max(1) as u16);
         if steps.is_empty() {
             self.on_query_part(number, 0, "", store, cx);
         }
         for (owner, tasks) in steps {
-            cx.send_to_core(owner, Message::CancelTasks { number, only_queued, tasks });
+            cx.send_to_core(owner, Message::CancelTasks { number, cancellation, tasks });
         }
         Ok(())
     }
@@ -136,19 +137,23 @@ impl Api {
         &self,
         (core, query): (CoreId, u64),
         tasks: impl Iterator<Item = Uuid>,
-        only_queued: bool,
+        cancellation: Cancellation,
         dispatcher: &mut Dispatcher,
         cx: &mut impl Cx,
     ) {
         let mut cancelled = Vec::new();
         for id in tasks {
-            let is_spared = only_queued && dispatcher.store.tasks.is_dispatched(id);
-            if !is_spared && dispatcher.cancel_task(id, cx) {
+            let is_cancelled = match cancellation {
+                Cancellation::Queued if dispatcher.store.tasks.is_dispatched(id) => false,
+                Cancellation::All | Cancellation::Queued => dispatcher.cancel_task(id, cx),
+                Cancellation::Revoke => dispatcher.store.revoke(id, cx),
+            };
+            if is_cancelled {
                 cancelled.push(format!("\"{id}\""));
             }
         }
         let count = cancelled.len() as u64;
-        let ids = if only_queued { cancelled.join(",") } else { String::new() };
+        let ids = if cancellation == Cancellation::All { String::new() } else { cancelled.join(",") };
         dispatcher.store.log.after_all(AfterCommit::Changed { core, query, count, ids });
     }
 

@@ -8,7 +8,7 @@ mod field_errors;
 mod settings;
 
 pub use calls::{Execute, batch, execute};
-pub(crate) use settings::{app_function, function_settings};
+pub(crate) use settings::{app_function, function_settings, qualified_name};
 
 use crate::uuid::Uuid;
 use core::ops::Bound;
@@ -180,8 +180,13 @@ mod tests {
         );
         let body = format!(r#"{{"payload":"x","function_id":"{ID}",{more}}}"#);
         let read = execute(body.as_bytes()).expect("the request should be valid");
-        let options =
-            CallOptions { retries: 2, retry_delay_ms: 500, delay_ms: 0, priority: -3, reads_data: true };
+        let options = CallOptions {
+            retries: 2,
+            retry_delay_ms: 500,
+            priority: -3,
+            reads_data: true,
+            ..CallOptions::default()
+        };
         assert_eq!((read.options, &*read.data), (options, &[DataId([15; 32])][..]));
         let body = format!(r#"{{"tasks":[{{"function_id":"{ID}","payload":""}}]}}"#);
         assert_eq!(batch(body.as_bytes(), 5).map(|calls| calls.len()), Ok(1));

@@ -2,8 +2,6 @@
 //! lease is reported to the task's *owner*, which is a core or the shared store.
 
 use super::protocol;
-use super::resuming::{Interrupted, RECONNECT_WAIT};
-use super::worker_registry::Worker;
 use super::{Dispatcher, LeaseEvent};
 use crate::message::{Cx, Message};
 use crate::tasks::{Attempt, AttemptResult, LeaseHolder, Owner};
@@ -69,58 +67,14 @@ impl Dispatcher {
         self.notify_owner(owner, conn, LeaseEvent::Result(result), cx);
     }
 
-    /// Handles a closed connection, which is either a worker's connection or a local worker's pipe.
-    pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl Cx) {
-        if !self.local_worker.on_pipe_closed(conn) {
-            self.lose_worker(conn, "the worker disconnected", cx);
-        }
-    }
-
-    /// Removes a worker, and gives the tasks that were not sent to it back to their owners.
-    pub(super) fn remove_worker(&mut self, conn: ConnId, cx: &mut impl Cx) -> Option<Worker> {
-        let mut worker = self.workers.remove(&conn)?;
-        for task in core::mem::take(&mut worker.batch) {
-            if worker.end_lease(task.attempt).is_some() {
-                self.notify_owner(task.owner, conn, LeaseEvent::Returned(task.attempt), cx);
-            }
-        }
-        Some(worker)
-    }
-
-    /// Ends all leases of a lost worker. A prefetched attempt does not count towards its task's limit on attempts. Its number is used up
-    /// nevertheless, because the worker may have run any number of tasks whose reports have not arrived.
-    pub(super) fn lose_worker(&mut self, conn: ConnId, reason: &str, cx: &mut impl Cx) {
-        let Some(worker) = self.remove_worker(conn, cx) else { return };
-        self.workers_changed |= worker.info.is_some();
-        let can_resume = worker.can_resume;
-        let (leases, begun) = worker.into_leases();
-        for (index, (attempt, lease)) in leases.into_iter().enumerate() {
-            let owner = lease.owner;
-            let is_long = lease.function.is_none() || lease.since + RECONNECT_WAIT <= cx.now();
-            if index >= begun {
-                self.notify_owner(owner, conn, LeaseEvent::Abandoned(attempt), cx);
-            } else if can_resume && is_long {
-                let lost_at = cx.now() + RECONNECT_WAIT;
-                self.resuming.interrupted.push_back(Interrupted {
-                    attempt,
-                    owner,
-                    conn,
-                    reason: reason.to_owned(),
-                    lost_at,
-                });
-            } else {
-                self.notify_owner(owner, conn, LeaseEvent::Lost(attempt, reason.to_owned()), cx);
-            }
-        }
-    }
-
     /// Runs after each event, and handles the deadlines of workers and leases. Returns when to call this again.
     pub(crate) fn poll_leases(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         let due = [
             self.check_heartbeats(cx),
-            self.lose_interrupted(cx),
+            self.lose_disconnected(cx),
             self.hand_off(cx),
             self.report_starts(cx),
+            self.report_slow_tasks(cx.now()),
             self.urgent.publish_at.filter(|at| *at > cx.now()),
             self.confirmations.poll(cx),
             self.store.poll_reservations(self.shutdown_by.is_some(), cx),

@@ -13,18 +13,13 @@ use crate::tasks::{Attempt, LeaseHolder, Owner};
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{ConnId, CoreId, Instant};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 /// The maximum number of attempts that a worker may list. This is twice the limit on its unacknowledged results.
 const HELD_MAX: usize = 128 * 1024;
 
 /// An upper bound for the attempt numbers that a worker may list, so that later numbers cannot overflow.
 const NUMBER_MAX: u32 = u32::MAX / 2;
-
-/// How long a disconnected worker has to reconnect before its attempts count as lost. The wait is needed because a
-/// broken connection looks the same as a killed worker. The wait applies only to attempts that have already run for at least
-/// this long, or that were resumed.
-pub(super) const RECONNECT_WAIT: Duration = Duration::from_millis(500);
 
 /// During shutdown, a worker that can resume its tasks is disconnected after at most this delay. The delay lets short tasks finish, so that
 /// their waiting clients get their results.
@@ -38,19 +33,8 @@ const STORE_OUTAGE_MAX: Duration = Duration::from_secs(3);
 pub(super) struct Resuming {
     /// While a worker joins, the attempts that it asks to resume are collected here by owner, so that each core gets one message.
     pub requests: BTreeMap<CoreId, Vec<(u128, u32)>>,
-    /// The attempts of disconnected workers that may still reconnect within `RECONNECT_WAIT`, oldest first.
-    pub interrupted: VecDeque<Interrupted>,
     hand_off_at: Option<Instant>,
     store_lost_at: Option<Instant>,
-}
-
-#[derive(Debug)]
-pub(super) struct Interrupted {
-    pub attempt: Attempt,
-    pub owner: Owner,
-    pub conn: ConnId,
-    pub reason: String,
-    pub lost_at: Instant,
 }
 
 impl Worker {
@@ -81,10 +65,13 @@ impl Dispatcher {
         }
         let Some(worker) = self.workers.get_mut(&conn) else { return };
         worker.can_resume = is_remote;
+        // A worker in a container or behind a tunnel may have the ID of an unrelated process, which is unlikely to end just when the
+        // worker loses its connection.
+        let is_nearby = worker.from.is_none_or(|from| from.to_canonical().is_loopback());
+        worker.visible_pid = (is_nearby && (self.config.is_process_alive)(info.pid)).then_some(info.pid);
         worker.admit(info, labels);
         self.workers_changed = true;
         let held = worker.resuming.clone();
-        self.resuming.interrupted.retain(|waiting| !held.contains(&waiting.attempt));
         for attempt in held {
             // The task's owner cannot distinguish the workers of this core, so two of them must never hold the same
             // attempt.
@@ -151,6 +138,7 @@ impl Dispatcher {
     /// Closes the previous connection of a worker that has reconnected, if this core still has it.
     pub(super) fn detach_earlier_session(&mut self, id: Uuid, cx: &mut impl Cx) {
         self.detach_workers(|worker| worker.info.as_ref().is_some_and(|info| info.id == id), cx);
+        self.detach_disconnected(Some(id), cx);
     }
 
     /// Disconnects the matching workers that can resume their tasks, without counting their attempts as lost.
@@ -159,10 +147,7 @@ impl Dispatcher {
         for conn in matches.map(|worker| worker.conn).collect::<Vec<_>>() {
             let Some(worker) = self.remove_worker(conn, cx) else { continue };
             cx.abort(conn);
-            self.workers_changed = true;
-            for (attempt, lease) in worker.into_leases().0 {
-                self.notify_owner(lease.owner, conn, LeaseEvent::Detached(attempt), cx);
-            }
+            self.detach_leases(worker, cx);
         }
     }
 
@@ -181,14 +166,6 @@ impl Dispatcher {
     pub(super) fn turn_away_at(&self) -> Option<Instant> {
         let is_remote = matches!(self.config.workers, Workers::External(_));
         self.resuming.store_lost_at.filter(|_| is_remote).map(|at| at + STORE_OUTAGE_MAX)
-    }
-
-    /// Reports attempts as lost if their workers have not reconnected in time. Returns when to call this again.
-    pub(super) fn lose_interrupted(&mut self, cx: &mut impl Cx) -> Option<Instant> {
-        while let Some(lost) = self.resuming.interrupted.pop_front_if(|next| next.lost_at <= cx.now()) {
-            self.notify_owner(lost.owner, lost.conn, LeaseEvent::Lost(lost.attempt, lost.reason), cx);
-        }
-        self.resuming.interrupted.front().map(|next| next.lost_at)
     }
 
     /// Disconnects the workers that can resume their tasks with another service. This happens during an outage of the

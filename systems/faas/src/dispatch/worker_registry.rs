@@ -28,6 +28,8 @@ pub(crate) struct Worker {
     kind: WorkerKind,
     /// Whether the worker outlives this service, and keeps its tasks when it loses the connection.
     pub(super) can_resume: bool,
+    /// The worker's process ID, if the service can see that process.
+    pub(super) visible_pid: Option<u32>,
     /// The attempts that the worker has asked to resume, and for which it has no answer yet.
     pub(super) resuming: BTreeSet<Attempt>,
     pub(super) unacked: UnackedResults,
@@ -121,6 +123,9 @@ pub(super) struct Lease {
     /// The task's function. It is unknown if the task was resumed.
     pub(super) function: Option<Uuid>,
     pub(super) since: Instant,
+    /// Whether the task has been logged as slow, and when to log it next, if that has been computed.
+    pub(super) is_slow: bool,
+    pub(super) slow_at: Option<Instant>,
     /// How long the task is expected to take.
     cost_us: u64,
     order: u64,
@@ -138,6 +143,7 @@ impl Worker {
             joining: None,
             kind: WorkerKind::default(),
             can_resume: false,
+            visible_pid: None,
             resuming: BTreeSet::new(),
             unacked: UnackedResults::default(),
             has_opened: false,
@@ -256,7 +262,16 @@ impl Worker {
         let cost_us =
             run_us.map_or(self.reserve.load_max_us(self.reserve.short_us()), |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;
-        let lease = Lease { owner, function, since: now, cost_us, order: self.assigned, is_running };
+        let lease = Lease {
+            owner,
+            function,
+            since: now,
+            is_slow: false,
+            slow_at: None,
+            cost_us,
+            order: self.assigned,
+            is_running,
+        };
         self.running += u32::from(is_running);
         if let Some(old) = self.leases.insert(attempt, lease) {
             self.load_us -= old.cost_us;
@@ -320,6 +335,14 @@ impl Worker {
     pub(super) fn running(&self) -> impl Iterator<Item = (Uuid, Option<Uuid>)> {
         let running = self.leases.iter().filter(|(_, lease)| lease.is_running);
         running.map(|(attempt, lease)| (attempt.task, lease.function))
+    }
+
+    pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
+        self.leases.values()
+    }
+
+    pub(super) fn leases_mut(&mut self) -> impl Iterator<Item = (&Attempt, &mut Lease)> {
+        self.leases.iter_mut()
     }
 
     pub(crate) fn has(&self, attempt: Attempt) -> bool {

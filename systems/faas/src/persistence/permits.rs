@@ -1,9 +1,9 @@
 //! Concurrency and rate limits. If a function has either limit, each of its tasks needs a *permit* to run.
 //!
-//! The hash of the function's name determines which core grants its permits. That core serves tasks in order of priority, and then of age.
+//! The function's `limit_key` determines which core grants its permits. That core serves tasks in order of priority, and then of age.
 //! A task requests its permit only when a worker could take it, so it does not block other tasks while it waits for its start time, an
 //! input (another task's result) or a suitable worker. The task releases the permit when its attempt ends. A task without limits takes a
-//! permit without waiting, and only if another function of the same name has a concurrency limit.
+//! permit without waiting, and only if another function with the same key has a concurrency limit.
 //!
 //! Permits are not logged. After a restart, no permit is granted until every core has reported its running tasks.
 
@@ -73,7 +73,7 @@ impl Store {
         true
     }
 
-    /// Counts a leased task that needed no permit towards the concurrency limits of its function's name.
+    /// Counts a leased task that needed no permit towards the concurrency limits of its function's `limit_key`.
     pub(super) fn count_lease(&mut self, id: Uuid, function: Uuid) {
         if self.functions.is_counted(function) && !self.permits.requests.contains_key(&id) {
             self.request_permit(id, Claim::Take);
@@ -87,7 +87,7 @@ impl Store {
         if !function.settings.is_limited() && !self.functions.is_counted(call.function) {
             return;
         }
-        let name = hash64(function.name.as_bytes(), 0);
+        let name = function.limit_key();
         let interval_us = function.settings.rate_limit.as_ref().map_or(0, |limit| limit.interval_us);
         self.permits.last_number += 1;
         let number = self.permits.last_number;
@@ -115,7 +115,7 @@ impl Store {
         self.send_to_semaphore(name, id, message);
     }
 
-    /// If a name has got its first concurrency limit, by recovery or by a registration, counts the tasks that are already on workers.
+    /// If a key has got its first concurrency limit, by recovery or by a registration, counts the tasks that are already on workers.
     pub(super) fn count_earlier_leases(&mut self) {
         if core::mem::take(&mut self.functions.has_new_limit) {
             let open = self.tasks.iter().filter(|(_, state)| state.result().is_none());

@@ -39,6 +39,14 @@ pub(crate) enum Record<'a> {
     Options { id: Uuid, options: CallOptions, data: &'a [[u8; 32]] },
     /// A delay that does not fit into the 32 bits of the preceding `Options` record, which then holds the highest value that fits.
     LongDelay { id: Uuid, delay_ms: u64 },
+    /// The `CallOptions` for which the preceding `Options` record has no fields.
+    MoreOptions { id: Uuid, expires_ms: Option<u64>, ignores_result: bool },
+    /// A client has revoked a task that was on a worker.
+    Revoked { id: Uuid },
+    /// The error of the attempt after which a task is retried.
+    LastError { id: Uuid, error: &'a str },
+    /// A function's `qualified_name`. It follows the `Function` record.
+    QualifiedName { id: Uuid, name: &'a str },
     /// A task has raised an exception `retried` times, and runs again at or after `not_before`.
     RetryLater { id: Uuid, retried: u16, not_before: u64 },
     /// A task has requested a retry with other arguments. This record precedes `RetryLater`.
@@ -55,7 +63,7 @@ pub(crate) enum Record<'a> {
     Cause { id: Uuid, at: u64, cause: Uuid },
     /// A task has left its group.
     LeftGroup { id: Uuid },
-    /// A task with a rate limit has started. `name` is the hash of its function's name. Nothing waits for this record to become durable.
+    /// A task with a rate limit has started. `name` is its function's `limit_key`. Nothing waits for this record to become durable.
     LimitedStart { name: u64, at: u64 },
     /// One piece of a large argument or result. `length` is the size of the complete data, and `offset` is the position of `bytes` in it.
     Data { id: DataId, length: u64, offset: u64, bytes: &'a [u8] },
@@ -71,6 +79,9 @@ pub(super) fn of_function(id: Uuid, function: &Function, mut write: impl FnMut(&
     if let Some(python) = &function.python {
         write(&Record::Python { id, python });
     }
+    if !function.qualified_name.is_empty() {
+        write(&Record::QualifiedName { id, name: &function.qualified_name });
+    }
     if function.settings != FunctionSettings::default() {
         write(&Record::Settings { id, settings: &function.settings.to_bytes() });
     }
@@ -84,6 +95,10 @@ pub(super) fn of_call(id: Uuid, call: &Call, accepted: u64, key: &[u8], mut writ
     }
     if options.delay_ms > u32::MAX.into() {
         write(&Record::LongDelay { id, delay_ms: options.delay_ms });
+    }
+    let CallOptions { expires_ms, ignores_result, .. } = options;
+    if expires_ms.is_some() || ignores_result {
+        write(&Record::MoreOptions { id, expires_ms, ignores_result });
     }
     if let Some(links) = links {
         write(&Record::Links { id, accepted, links: &links.to_bytes() });
@@ -144,12 +159,19 @@ impl Record<'_> {
                 into.extend_from_slice(data.as_flattened());
             }
             Self::Options { id, options, data } => {
-                let CallOptions { retries, retry_delay_ms, delay_ms, priority, reads_data } = options;
+                let CallOptions { retries, retry_delay_ms, delay_ms, priority, reads_data, .. } = options;
                 let delays = [retry_delay_ms, delay_ms.try_into().unwrap_or(u32::MAX)].map(u32::to_le_bytes);
                 let (retries, last) = (retries.to_le_bytes(), [priority as u8, u8::from(reads_data)]);
                 put(10, &uuid(id), &[&retries, delays.as_flattened(), &last, data.as_flattened()]);
             }
             Self::LongDelay { id, delay_ms } => put(30, &uuid(id), &[&delay_ms.to_le_bytes()]),
+            Self::MoreOptions { id, expires_ms, ignores_result } => {
+                let flags = [ignores_result, expires_ms.is_some()].map(u8::from);
+                put(40, &uuid(id), &[&flags, &expires_ms.unwrap_or(0).to_le_bytes()]);
+            }
+            Self::Revoked { id } => put(41, &uuid(id), &[]),
+            Self::LastError { id, error } => put(42, &uuid(id), &[error.as_bytes()]),
+            Self::QualifiedName { id, name } => put(43, &uuid(id), &[name.as_bytes()]),
             Self::RetryLater { id, retried, not_before } => {
                 put(11, &uuid(id), &[&retried.to_le_bytes(), &not_before.to_le_bytes()]);
             }
@@ -235,6 +257,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
                 delay_ms: rest.u32()?.into(),
                 priority: rest.byte()? as i8,
                 reads_data: rest.flag()?,
+                ..CallOptions::default()
             };
             Record::Options { id, options, data: read_hashes(rest)? }
         }
@@ -249,6 +272,13 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
         25 => Record::Unreserved { id },
         29 => Record::Payload { id, payload: rest.0 },
         30 => Record::LongDelay { id, delay_ms: rest.u64()? },
+        40 => {
+            let ignores_result = rest.flag()?;
+            Record::MoreOptions { id, ignores_result, expires_ms: rest.flag()?.then_some(rest.u64()?) }
+        }
+        41 => Record::Revoked { id },
+        42 => Record::LastError { id, error: text(rest.0)? },
+        43 => Record::QualifiedName { id, name: text(rest.0)? },
         _ => return Err("unknown record kind"),
     })
 }
@@ -260,8 +290,14 @@ mod tests {
     fn records() -> Vec<Vec<u8>> {
         let (id, function) = (Uuid(7 << 70), Uuid(9 << 70));
         let times = Times { sent: 5, queued_us: 6, run_us: 7, returned: 8, ..Times::default() };
-        let options =
-            CallOptions { retries: 2, retry_delay_ms: 500, delay_ms: 7, priority: -10, reads_data: true };
+        let options = CallOptions {
+            retries: 2,
+            retry_delay_ms: 500,
+            delay_ms: 7,
+            priority: -10,
+            reads_data: true,
+            ..CallOptions::default()
+        };
         let records = [
             Record::Function { id: function, name: "f", code: b"code" },
             Record::Task { id, function, timeout_ms: 3, accepted: 4, key: b"key", payload: b"payload" },
@@ -277,6 +313,11 @@ mod tests {
             Record::Output { id, output: "1\n", traceback: "", error: "Å", data: &[[7; 32], [8; 32]] },
             Record::Options { id, options, data: &[[9; 32]] },
             Record::LongDelay { id, delay_ms: 1 << 40 },
+            Record::MoreOptions { id, expires_ms: Some(0), ignores_result: false },
+            Record::MoreOptions { id, expires_ms: None, ignores_result: true },
+            Record::Revoked { id },
+            Record::LastError { id, error: "OSError: busy" },
+            Record::QualifiedName { id: function, name: "shop.f" },
             Record::RetryLater { id, retried: 3, not_before: 1 << 50 },
             Record::Payload { id, payload: b"payload" },
             Record::Python { id: function, python: "3.11" },

@@ -109,6 +109,18 @@ impl Store {
                     options.delay_ms = delay_ms;
                 }
             }
+            Record::MoreOptions { id, expires_ms, ignores_result } => {
+                if let Some((options, _)) = self.recovery.options.get_mut(&id) {
+                    *options = CallOptions { expires_ms, ignores_result, ..*options };
+                }
+            }
+            Record::Revoked { id } => _ = tasks.mark_revoked(id),
+            Record::LastError { id, error } => _ = tasks.set_last_error(id, error),
+            Record::QualifiedName { id, name } => {
+                if let Some(function) = self.functions.remove(id) {
+                    self.functions.add(id, Function { qualified_name: name.into(), ..function });
+                }
+            }
             Record::Links { id, accepted, links } if is_own(id) => {
                 self.recovery
                     .links

@@ -115,6 +115,12 @@ impl Store {
                 if reservations.contains(id) {
                     snapshot.write(&Record::Reserved { id }, cx);
                 }
+                if task.is_revoked {
+                    snapshot.write(&Record::Revoked { id }, cx);
+                }
+                if let Some(error) = &task.last_error {
+                    snapshot.write(&Record::LastError { id, error }, cx);
+                }
                 if attempt > 0 {
                     snapshot.write(&Record::Sent { id, attempt }, cx);
                 }

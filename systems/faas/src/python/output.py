@@ -132,5 +132,6 @@ def without_ours(frames: types.TracebackType | None) -> types.TracebackType | No
         if module not in CALLERS and not at.tb_frame.f_code.co_filename.startswith((OURS, LOOP)):
             return at
         at = at.tb_next
-    # A task that was called with wrong arguments has no frame. Any other exception is ours, and keeps its frames.
-    return None if module in CALLERS else frames
+    # A built-in function has no frame, and neither has a call with wrong arguments. A slot calls a function under the
+    # name `__main__`. Any other exception is ours, and keeps its frames.
+    return None if module in (*CALLERS, "__main__") else frames

@@ -174,20 +174,32 @@ pub(super) fn check_server(info: &str, must_be_master: bool) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns a warning unless the server never evicts keys. The policy is read from `INFO`, because hosted servers forbid `CONFIG`.
-pub(super) fn eviction_warning(info: &str) -> Option<String> {
-    let reason = match field(info, "maxmemory_policy") {
-        Some("noeviction") => return None,
-        Some(policy) => format!("its maxmemory-policy is {policy}"),
-        None => "INFO does not show its maxmemory-policy".into(),
-    };
-    Some(format!("the store may evict tasks and results: {reason}; the policy must be noeviction"))
+/// If the server can evict our keys, returns the reason for refusing new tasks. `volatile` policies evict only the output of ended tasks.
+/// The settings are read from `INFO`, because hosted servers forbid `CONFIG`. A server that hides them there too is trusted.
+pub(super) fn eviction_problem(info: &str) -> Option<String> {
+    let policy = field(info, "maxmemory_policy").filter(|policy| policy.starts_with("allkeys"))?;
+    (field(info, "maxmemory")? != "0").then(|| {
+        format!(
+            "new tasks are refused, because the store may evict them: it has a maxmemory, and its maxmemory-policy is {policy}; \
+             set the policy to noeviction, or use another server"
+        )
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::assert_matches;
+
+    #[test]
+    fn only_a_limit_with_a_policy_for_all_keys_evicts_tasks() {
+        let evicts = |limit, policy| {
+            eviction_problem(&format!("maxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n")).is_some()
+        };
+        assert!(evicts(1000, "allkeys-lfu"));
+        assert!(!evicts(0, "allkeys-lru") && !evicts(1000, "volatile-lru") && !evicts(1000, "noeviction"));
+        assert_eq!(eviction_problem(""), None);
+    }
 
     #[test]
     fn versions_are_compared_as_numbers() {

@@ -5,7 +5,7 @@ use super::diagnosis::{self, Failure};
 use super::socket::Socket;
 use super::{Event, Link, Redis, Request, Value};
 use crate::config::redis_url::{Login, address};
-use machine::{Address, Context};
+use machine::{Address, Context, CoreId};
 
 impl Redis {
     pub(super) fn connect(&mut self, target: Option<Address>, cx: &mut impl Context) {
@@ -100,10 +100,10 @@ impl Redis {
             }
             (Request::Info, _) => {
                 diagnosis::check_server(reply.as_str(), self.url.master_name.is_some())?;
-                if let Some(warning) = diagnosis::eviction_warning(reply.as_str()) {
-                    self.log_once(warning, cx);
-                }
+                self.on_memory_info(reply.as_str(), cx);
             }
+            (Request::MemoryInfo, Value::Error(_)) => {}
+            (Request::MemoryInfo, _) => self.on_memory_info(reply.as_str(), cx),
             (Request::TrialWrite, Value::Error(error)) if diagnosis::refuses_only_writes(error) => {
                 self.load_and_subscribe(cx);
             }
@@ -117,6 +117,17 @@ impl Redis {
             self.on_connected(cx);
         }
         Ok(())
+    }
+
+    fn on_memory_info(&mut self, info: &str, cx: &impl Context) {
+        let problem = diagnosis::eviction_problem(info);
+        if let Some(problem) = &problem
+            && self.eviction_problem.is_none()
+            && cx.core() == CoreId(0)
+        {
+            (self.log)(problem);
+        }
+        self.eviction_problem = problem;
     }
 
     fn on_connected(&mut self, cx: &mut impl Context) {

@@ -6,8 +6,9 @@ use crate::config::Config;
 use crate::data::DataId;
 use crate::dispatch::protocol::VERSION;
 use crate::functions::Function;
+use crate::message::Cancellation;
 use crate::pickle::ErrorClass;
-use crate::tasks::{Call, CallOptions, Full, Submission};
+use crate::tasks::{Call, CallOptions, Full, REVOKED, Submission};
 use crate::uuid::Uuid;
 use machine::{Rng, Seed};
 use serde_json::{Map, Value};
@@ -42,6 +43,8 @@ pub(crate) enum Submitted {
     UnknownFunction(Uuid),
     /// The client has chosen a function's ID for a task.
     IdOfFunction(Uuid),
+    /// The client has chosen the ID of a task with another name.
+    IdOfOtherTask(Uuid),
     UnknownInputs(BTreeSet<Uuid>),
     /// An input of an application's task is unknown or sandboxed.
     ForeignInput,
@@ -57,6 +60,7 @@ impl From<Reply> for Submitted {
             "ok" => Self::Accepted(Receipt(reply.id())),
             "unknown_function" => Self::UnknownFunction(reply.id()),
             "id_of_function" => Self::IdOfFunction(reply.id()),
+            "id_of_other_task" => Self::IdOfOtherTask(reply.id()),
             "unknown_inputs" => Self::UnknownInputs(reply.ids().into_iter().collect()),
             "foreign_input" => Self::ForeignInput,
             "missing_data" => {
@@ -81,7 +85,7 @@ impl Operation {
             .text(id)
             .flag(may_reuse)
             .bytes(&record)
-            .bytes(Sha256::digest(&record))
+            .bytes(Sha256::new().chain_update(&record).chain_update(&*function.qualified_name).finalize())
             .text(&function.name)
             .joined(&function.python)
             .joined(&settings.queue)
@@ -92,6 +96,7 @@ impl Operation {
             .joined(settings.rate_limit.as_ref().map(|limit| &limit.text))
             .text(&settings.retry_filter.retry_on)
             .text(&settings.retry_filter.dont_retry_on)
+            .text(&function.qualified_name)
     }
 
     /// Submits calls as the tasks `ids`. An empty `key` means that the request has no idempotency key.
@@ -103,9 +108,13 @@ impl Operation {
     }
 
     /// Cancels tasks. The reply contains the number of `ids` that exist, followed by the IDs of the tasks that were cancelled.
-    pub(crate) fn cancel(ids: &[Uuid], only_queued: bool, config: &Config) -> Self {
-        let operation = Self::new("cancel").joined(ids).flag(only_queued);
-        operation.failure(ErrorClass::Cancelled, "the task was cancelled", config)
+    pub(crate) fn cancel(ids: &[Uuid], cancellation: Cancellation, config: &Config) -> Self {
+        let (kind, message) = match cancellation {
+            Cancellation::All => ("all", "the task was cancelled"),
+            Cancellation::Queued => ("queued", "the task was cancelled"),
+            Cancellation::Revoke => ("revoke", REVOKED),
+        };
+        Self::new("cancel").joined(ids).text(kind).failure(ErrorClass::Cancelled, message, config)
     }
 
     /// Retries a failed or dead task. The reply is `ok`, `not_retriable` or `unknown`.
@@ -121,14 +130,17 @@ impl Operation {
 
 /// Returns the properties of a call that the store's Lua script needs, or `None` if they all have their defaults.
 fn options(call: &Call) -> Option<Value> {
-    let CallOptions { retries, retry_delay_ms, delay_ms, priority, .. } = call.options;
+    let CallOptions { retries, retry_delay_ms, delay_ms, priority, expires_ms, ignores_result, .. } =
+        call.options;
     let numbers = [
         ("priority", i64::from(priority)),
         ("retries", retries.into()),
         ("retry_delay", i64::from(retry_delay_ms) * 1000),
         ("delay", delay_ms.cast_signed() * 1000),
+        ("ignores_result", ignores_result.into()),
     ];
     let mut options = object(numbers.map(|(name, number)| (name, (number != 0).then_some(number))));
+    options.extend(expires_ms.map(|millis| ("expires".into(), (millis * 1000).into())));
     if !call.data.is_empty() {
         options.insert("data".into(), call.data.iter().map(DataId::to_string).collect::<String>().into());
     }

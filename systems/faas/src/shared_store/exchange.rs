@@ -13,7 +13,8 @@ use super::session::{Session, Ticket};
 use super::worker_list::{WorkerList, encode_kinds};
 use crate::config::{Config, Workers};
 use crate::dispatch::Reserve;
-use crate::tasks::RESUME_GRACE;
+use crate::pickle::ErrorClass;
+use crate::tasks::{EXPIRED, RESUME_GRACE, REVOKED};
 use crate::worker_kinds::WorkerKind;
 use core::time::Duration;
 use machine::Instant;
@@ -167,6 +168,9 @@ impl Exchange {
         let operation = Operation::new("exchange").joined(serde_json::to_string(&request));
         let operation =
             operation.joined(worker_list.and_then(|worker_list| serde_json::to_string(&worker_list).ok()));
+        let operation = [REVOKED, EXPIRED]
+            .into_iter()
+            .fold(operation, |operation, why| operation.failure(ErrorClass::Cancelled, why, config));
         self.ticket = session.run(attempts.write_batch(operation, config));
         self.sent_at = now;
         session.work_due = None;

@@ -29,6 +29,11 @@ impl Operation {
         Self::new("payload_end").text(id).text(bytes)
     }
 
+    /// The reply is 1 if the task exists, followed by its [call](Reply::call) unless it has ended.
+    pub(crate) fn unfinished_call(id: Uuid) -> Self {
+        Self::new("unfinished_call").text(id)
+    }
+
     /// Reads the text that a task has printed. The reply is an [`Output`].
     ///
     /// The caller has already read `offset` bytes of the output of attempt number `attempt`, and the reply omits those bytes. The store
@@ -103,6 +108,8 @@ pub(crate) struct Description {
     /// The store's time and the end of a delayed task's delay, in Unix microseconds.
     pub now: u64,
     pub delayed_until: Option<u64>,
+    pub retried: u16,
+    pub last_error: String,
 }
 
 impl From<Reply> for Description {
@@ -123,6 +130,8 @@ impl From<Reply> for Description {
             group,
             now: row.number(),
             delayed_until: row.optional_number(),
+            retried: row.number() as u16,
+            last_error: row.text(),
         }
     }
 }

@@ -19,6 +19,8 @@ impl SharedStore {
         let connection = if self.redis().is_connected() { self.check() } else { Err(self.session.outage()) };
         if let Err(Unavailable(problem)) = connection {
             self.events.push_back(Event::Readiness(Err(problem.condition.public_reason())));
+        } else if self.redis().check_eviction().is_err() {
+            self.events.push_back(Event::Readiness(Err("the store may evict tasks")));
         } else if self.readiness.probe.is_none() {
             self.readiness.probe = Some(self.session.probe());
         }

@@ -1,7 +1,7 @@
 //! The stored form of functions, calls and results, which the shared store's Lua script mostly treats as opaque bytes. If you change
 //! this encoding, you must also change `FORMAT` in `lua/main.lua`.
 
-use super::script::Operation;
+use super::script::{Operation, Reply};
 use crate::config::Config;
 use crate::data::{self, DataId};
 use crate::encoding::{BodyReader, InvalidBody};
@@ -67,6 +67,12 @@ pub(super) fn read_call(record: &Blob) -> Result<Call, InvalidBody> {
         links: Links::new((0..rest.u32()?).map(|_| rest.uuid()).collect::<Result<_, _>>()?, None),
         payload: tail(record, rest),
     })
+}
+
+impl Reply {
+    pub(crate) fn call(&mut self) -> Option<Call> {
+        read_call(&self.bytes().into()).ok()
+    }
 }
 
 impl Operation {

@@ -3,13 +3,13 @@
 use crate::config::Limits;
 use crate::live_output::{HEAD_BYTES, WINDOW_BYTES};
 use crate::redis::Value;
-use crate::tasks::RESUME_GRACE;
+use crate::tasks::{LAST_ERROR_BYTES_MAX, RESUME_GRACE};
 use crate::uuid::Uuid;
 use core::fmt::Display;
 use core::time::Duration;
 use std::io::Write as _;
 
-/// Encloses a file whose local names no other file uses. Lua allows only 200 local names in one scope.
+/// Encloses a file, so that no other file sees its local names. Lua allows only 200 local names in one scope.
 macro_rules! block {
     ($file:literal) => {
         concat!("do\n", include_str!($file), "end\n")
@@ -33,7 +33,8 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/dispatchers.lua"),
     // Lua allocates every function in every run, so the requests of clients skip these files.
     "if operation == 'exchange' or operation == 'refuse' then\n",
-    include_str!("lua/attempts.lua"),
+    "local apply_reports, cancel_if_unwanted, unwanted_results\n",
+    block!("lua/attempts.lua"),
     include_str!("lua/claims.lua"),
     include_str!("lua/summary.lua"),
     include_str!("lua/exchange.lua"),
@@ -74,6 +75,7 @@ pub(super) fn limits(limits: &Limits) -> String {
         "resume_grace": micros(RESUME_GRACE),
         "output_max": WINDOW_BYTES,
         "output_head": HEAD_BYTES,
+        "last_error_max": LAST_ERROR_BYTES_MAX,
     });
     limits.to_string()
 }

@@ -36,6 +36,8 @@ impl Tasks {
             previous_attempt: LastAttempt::Reported,
             retried: 0,
             not_before,
+            last_error: None,
+            is_revoked: false,
             stage,
             end: 0,
             times,

@@ -34,6 +34,7 @@ impl Tasks {
                 task.call.data = Arc::default();
             }
             task.times.returned = result.at;
+            task.last_error = None;
             task.stage = Stage::Ending(Box::new(result));
         });
         self.data_uses.remove(&unused);
@@ -65,9 +66,13 @@ impl Tasks {
         if result.outcome != Outcome::Dead && task.call.links.is_some() {
             inputs.remove_dependent(id);
         }
+        let is_ignored = task.call.options.ignores_result && result.outcome == Outcome::Completed;
         task.times.stored_us = now.wall.micros().saturating_sub(result.at);
         task.stage = Stage::Ended(result.clone());
         task.end = ended.add(id, task.bytes(), now.at);
+        if is_ignored {
+            self.set_fetched(id);
+        }
         true
     }
 

@@ -14,6 +14,9 @@ use state::queue::{Lost, RetryPolicy, State};
 /// The maximum backoff before a retry after an exception.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// A task keeps this many bytes of the error that has caused its retry. They do not count towards `--bytes-max`.
+pub(crate) const LAST_ERROR_BYTES_MAX: usize = 400;
+
 impl Tasks {
     /// Ends a lease without a result. Returns the task's new state and the number of attempts that now count against
     /// it, or `None` if the lease had already ended.
@@ -75,6 +78,15 @@ impl Tasks {
         }
     }
 
+    /// Remembers why an unfinished task is retried, and returns the part of `error` that is kept.
+    pub(crate) fn set_last_error<'a>(&mut self, id: Uuid, error: &'a str) -> &'a str {
+        let error = &error[..error.floor_char_boundary(LAST_ERROR_BYTES_MAX)];
+        if let Some(task) = self.get_mut(id).filter(|task| matches!(task.stage, Stage::Queued(_))) {
+            task.last_error = Some(error.into());
+        }
+        error
+    }
+
     /// Restores a scheduled retry during recovery.
     pub(crate) fn recover_retry(&mut self, id: Uuid, retried: u16, not_before: u64) {
         if let Some(task) = self.get_mut(id) {
@@ -126,6 +138,7 @@ impl Tasks {
         self.change(id, |task| {
             task.stage = Stage::Queued(item);
             (task.retried, task.not_before, task.end) = (0, 0, 0);
+            (task.is_revoked, task.call.options.expires_ms) = (false, None);
             task.last_attempt = LastAttempt::Reported;
         });
         self.ended.remove(end);

@@ -115,6 +115,10 @@ pub(crate) struct Task {
     pub retried: u16,
     /// The earliest start time, in Unix microseconds, or 0 if the task is not delayed.
     pub not_before: u64,
+    /// Until the task ends, the start of the error that has caused its latest retry.
+    pub last_error: Option<Box<str>>,
+    /// Whether a client has revoked the task while it was on a worker.
+    pub is_revoked: bool,
     pub stage: Stage,
     /// The task's sequence number in `EndedTasks`, or 0 if it has not ended.
     pub end: u64,

@@ -41,6 +41,8 @@ pub struct Config {
     /// The size limit of the cache of large arguments in `directory`, in bytes, or 0 for no limit.
     pub data_bytes_max: u64,
 
+    /// The worker calls this once, when its first slot can run a task.
+    pub on_ready: fn(),
     /// Writes a line to the operator's log.
     pub log_line: fn(&str),
     /// Writes a warning to the operator's log.
@@ -106,13 +108,13 @@ pub struct SlotLimits {
 }
 
 impl Default for SlotLimits {
-    /// Returns limits of 2 GiB of memory, 1 GiB per file, 5 minutes of CPU time, 64 processes and 16 MiB of output.
+    /// Returns limits of 2 GiB of memory, 1 GiB per file, 64 processes and 16 MiB of output, and no limit on CPU time.
     fn default() -> Self {
         const MIB: u64 = 1024 * 1024;
         Self {
             memory: 2048 * MIB,
             file_size: 1024 * MIB,
-            cpu: Duration::from_secs(300),
+            cpu: Duration::ZERO,
             processes: 64,
             output: 16 * MIB,
         }

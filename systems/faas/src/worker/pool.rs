@@ -65,6 +65,10 @@ pub(super) struct SlotPool {
     run_times: RunTimes,
     scratch: Vec<u8>,
     is_shutting_down: bool,
+    /// When the shutdown has begun.
+    shutdown_began: Instant,
+    /// `Config::on_ready`, until it has been called.
+    on_ready: Option<fn()>,
     counts: Counts,
 }
 
@@ -83,6 +87,7 @@ impl SlotPool {
             slots: (0..config.slots).map(|_| Slot::default()).collect(),
             tasks_per_process_max: config.tasks_per_process_max.map_or(usize::MAX, NonZeroUsize::get),
             data: DataFiles::new(config.files.clone(), &config.directory, config.data_bytes_max),
+            on_ready: Some(config.on_ready),
             config,
             service,
             zygote: Zygote::default(),
@@ -97,13 +102,15 @@ impl SlotPool {
             run_times: RunTimes::default(),
             scratch: Vec::new(),
             is_shutting_down: false,
+            shutdown_began: Instant::ZERO,
             counts: Counts::default(),
         }
     }
 
     /// Begins the shutdown. The pool starts no more processes after this call.
-    pub(super) fn on_shutdown(&mut self) {
+    pub(super) fn on_shutdown(&mut self, now: Instant) {
         self.is_shutting_down = true;
+        self.shutdown_began = now;
     }
 
     pub(super) fn heartbeat(&self) -> Heartbeat {

@@ -25,6 +25,9 @@ const TIMER: TimerId = TimerId(1);
 /// Running tasks are killed this long before the shutdown deadline.
 const STOP_BEFORE_END: Duration = Duration::from_millis(500);
 
+/// After its last task has ended, a stopping worker tries for at most this long to deliver the results.
+const DELIVERY_MAX: Duration = Duration::from_secs(80);
+
 /// When the worker gives a task back to the service because it lacks some of the task's large data, its report lists at most this many data
 /// IDs. If more are missing, the worker lists the rest when the service sends the task again.
 const MISSING_MAX: usize = u16::MAX as usize;
@@ -146,7 +149,7 @@ impl Service for Worker {
         let margin = STOP_BEFORE_END.min(span / 2);
         self.stop_at = Some(cx.now() + (span - margin));
         self.give_up_at = cx.now() + (span - margin / 4);
-        self.pool.on_shutdown();
+        self.pool.on_shutdown(cx.now());
         let heartbeat = self.pool.heartbeat();
         self.pool.service.send_heartbeat(heartbeat, cx);
         if heartbeat.running > 0 {
@@ -210,6 +213,9 @@ impl Worker {
     /// Shuts down when all tasks have ended and their reports are acknowledged. Returns when to call this again.
     fn finish(&mut self, stop_at: Instant, cx: &mut impl Context<Message = ()>) -> Option<Instant> {
         self.pool.return_waiting(ReturnReason::ShuttingDown, cx);
+        if self.pool.held() == 0 {
+            self.give_up_at = self.give_up_at.min(cx.now() + DELIVERY_MAX);
+        }
         if stop_at <= cx.now() {
             self.pool.kill_busy(KillReason::Stopped, cx);
         }
@@ -228,14 +234,14 @@ impl Worker {
             }
             for task in self.pool.service.kept.finished_tasks() {
                 (self.pool.config.log_warning)(&format!(
-                    "task {task} has ended, but may run again, because no service has stored its result within --drain-timeout"
+                    "task {task} has ended, but may run again, because no service has stored its result in time"
                 ));
             }
             self.is_done = true;
             cx.shutdown_complete();
             return None;
         }
-        Some(if stop_at > cx.now() { stop_at } else { self.give_up_at })
+        Some(if stop_at > cx.now() { stop_at.min(self.give_up_at) } else { self.give_up_at })
     }
 
     /// Disconnects from the service. Tasks keep running.

@@ -214,6 +214,7 @@ pub(crate) fn config(files: &Arc<InMemory>) -> Config {
         data_bytes_max: 1 << 30,
         log_line: |_| {},
         log_warning: |_| {},
+        on_ready: || {},
     }
 }
 

@@ -55,6 +55,7 @@ impl Played {
             limits,
             log_line,
             log_warning: log_line,
+            is_process_alive: |_| false,
             stopping_workers_timeout,
             ..config(Mode::Push)
         };

@@ -42,6 +42,7 @@ pub(crate) fn config(mode: Mode) -> Config {
         storage: Storage::Log,
         log_line: |_| {},
         log_warning: |_| {},
+        is_process_alive: |_| false,
     }
 }
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 from . import app_current, app_task, canvas, task_ids
 from .addresses import Service
 from .app_connections import Connections
+from .app_control import Control
 from .app_django_results import DjangoResults
 from .app_eager import EagerWorker, is_on
 from .app_group_result import GroupResult
@@ -51,7 +52,8 @@ class App:
     `task_eager_propagates`, such a call also raises the task's exception. Both are attributes too. While they are None,
     RINGWISE_TASK_ALWAYS_EAGER and RINGWISE_TASK_EAGER_PROPAGATES apply, from Django's settings or else the environment.
 
-    Any other argument is a setting of `conf`. With `show_arguments=False`, the service's page does not show the arguments of failed tasks.
+    Any other argument is a setting of `conf`. With `show_arguments=True`, the service's page shows the arguments
+    of failed tasks, including any passwords.
     """
 
     GroupResult = GroupResult
@@ -67,7 +69,7 @@ class App:
         *,
         include: Iterable[str] | None = (),
         outage_timeout: float = 5.0,
-        show_arguments: bool = True,
+        show_arguments: bool = False,
         task_cls: type[app_task.Task[Any]] | str = app_task.Task,
         config_source: object = None,
         namespace: str | None = None,
@@ -95,6 +97,7 @@ class App:
         self._connections = Connections(service)
         self._next_ids = NextIds()
         self._outage_timeout = outage_timeout
+        self.control = Control(self.name, self._connections, outage_timeout)
         self._shows_arguments = show_arguments
         self._function_ids: dict[str, str] = {}  # The keys are the bodies of the registrations.
         if set_as_current and not app_current.is_chosen:

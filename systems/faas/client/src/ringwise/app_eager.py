@@ -56,6 +56,9 @@ class EagerResult(TaskResult[T]):
         self.progress: list[tuple[str, Any]] = []
         """The `state` and `meta` of each call of `update_state`."""
 
+    def revoke(self, **_: Any) -> None:
+        """Does nothing, because the task has run."""
+
     def cancel(self) -> bool:
         return False
 

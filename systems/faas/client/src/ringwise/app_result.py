@@ -8,7 +8,7 @@ import time
 import uuid
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, cast
 
-from . import app_current, app_progress, exceptions, inspection, states, task_ids
+from . import app_control, app_current, app_progress, exceptions, inspection, states, task_ids
 from .celery_options import refuse_attribute
 from .connection import LOG, deadline, request_deadline, sentence
 from .errors import NotFoundError, ServiceError, TokenError
@@ -184,6 +184,13 @@ class TaskResult(Generic[T]):
         """Raises the exception of a task that has failed."""
         if self.failed():
             self.get()
+
+    def revoke(self, *, terminate: bool = False, signal: object = None, wait: bool = False, timeout: float = 0) -> None:
+        """Cancels the task. If it is running, it may finish but is not retried, unless `terminate` kills it.
+
+        The call always waits until the service has stored the revocation, so `wait` and `timeout` have no effect.
+        """
+        app_control.revoke(self._connections, self._outage_timeout, [self.id], terminate, signal)
 
     def cancel(self) -> bool:
         """Cancels the task, and kills its process if it is running. Returns False if the task has already ended."""

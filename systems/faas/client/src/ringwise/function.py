@@ -44,7 +44,7 @@ class TaskOptions(NamedTuple):
     retry_delay: float | None = None
     """The delay before the first retry, in seconds. It doubles with each retry."""
     timeout: float | None = None
-    """The time limit, in seconds."""
+    """The time limit, in seconds. By default, there is none."""
     delay: float | None = None
     """The delay before the task may start, in seconds."""
     priority: int | None = None
@@ -54,7 +54,7 @@ class TaskOptions(NamedTuple):
     env: Mapping[str, str] | None = None
     """Environment variables that are set while the task runs."""
     concurrency: int | None = None
-    """The maximum number of tasks that run at once. All functions with the same name share this limit."""
+    """The maximum number of tasks that run at once. All versions of the function share this limit."""
     rate_limit: str | float | None = None
     """How often tasks may start in the whole service, such as "10/s", "100/m" or "5/h". A number is per second."""
     retry_on: Exceptions | None = None

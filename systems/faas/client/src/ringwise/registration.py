@@ -9,6 +9,7 @@ register another function on every iteration.
 from __future__ import annotations
 
 import functools
+import os
 import pickle
 import threading
 from collections.abc import Callable
@@ -25,6 +26,8 @@ from .unchanged import is_same, used_by
 from .uncopyable import Probes
 
 REGISTERED_MAX = 100
+# The service allows 1024 bytes, and a character has at most four.
+QUALIFIED_NAME_MAX = 256
 # When a function is sent with each call, the slot (the worker process that runs it) keeps the states of the function's
 # random number generators between calls. A slot keeps these states for at most this many functions.
 GENERATOR_STATES_MAX = 100
@@ -71,6 +74,17 @@ def _caller_code() -> bytes:
     return dumps(_caller())
 
 
+def qualified_name(function: Any) -> str:
+    """Returns the name by which the service tells functions apart when it counts their limits."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    named = function if hasattr(function, "__qualname__") else type(function)
+    module = getattr(named, "__module__", None)
+    if module == "__main__":  # The file's name is the same in a task, and on the other machines that run the script.
+        module = getattr(named, "__globals__", {}).get("__file__", module).rpartition(os.sep)[2]
+    return f"{module}:{named.__qualname__}"[-QUALIFIED_NAME_MAX:]
+
+
 class Prepared(NamedTuple):
     """A function that can be called on workers."""
 
@@ -105,11 +119,12 @@ class Functions:
         self, function: Callable[..., Any], settings: dict[str, Any] | None = None, prefix: bytes = b""
     ) -> Prepared:
         """Pickles the function, unless it is unchanged since the last call. `prefix` is put before the pickle."""
+        settings = {**(settings or {}), "qualified_name": qualified_name(function)}
         manifest = PROJECT.manifest()
         if used := used_by(function):
             used.append(manifest.prefix)
         last_used, last = self.last
-        if used and last and is_same(used, last_used) and last.registered.settings == (settings or {}):
+        if used and last and is_same(used, last_used) and last.registered.settings == settings:
             return last
         name = str(getattr(function, "__name__", type(function).__name__))
         forms = Forms(function, f"the function {name}")

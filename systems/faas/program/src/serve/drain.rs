@@ -3,7 +3,7 @@
 use clap::Arg;
 use std::time::Duration;
 
-/// This exceeds the default `--task-timeout`, and stays below the 90 s after which systemd kills a service by default.
+/// This stays below the 90 s after which systemd kills a service by default.
 const TASKS: Duration = Duration::from_secs(80);
 const REQUESTS: Duration = Duration::from_secs(10);
 

@@ -1,6 +1,6 @@
 //! The options that select where functions, tasks and results are stored.
 
-use super::readiness;
+use crate::readiness;
 use clap::Args;
 use cli::options::values;
 use cli::options::{self, Common};

@@ -38,6 +38,10 @@ pub(crate) fn id_of_function(id: Uuid) -> Response {
     refusal(400, &format!("the task_id {id} is the ID of a function"))
 }
 
+pub(crate) fn id_of_other_task(id: Uuid) -> Response {
+    refusal(400, &format!("the task_id {id} belongs to a task with another name: choose a new ID"))
+}
+
 pub(crate) fn already_ended() -> Response {
     refusal(409, "the task has already ended")
 }

@@ -6,7 +6,7 @@ use crate::api::submissions::digest_of_ids;
 use crate::api::task_requests::CANCEL_MAX;
 use crate::api::{requests, responses, validation};
 use crate::config::Config;
-use crate::message::Response;
+use crate::message::{Cancellation, Response};
 use crate::shared_store::{Operation, Receipt, Reply, Submitted};
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -38,9 +38,7 @@ pub(super) enum Change {
         wait_ms: Option<u64>,
     },
     CancelOne(Uuid),
-    CancelMany {
-        only_queued: bool,
-    },
+    CancelMany(Cancellation),
     Retry(Uuid),
     ForgetGroup(String),
 }
@@ -100,16 +98,16 @@ fn check_limit(count: usize, limit: usize, unit: &str) -> Result<(), Response> {
 }
 
 pub(super) fn cancel_one(id: Uuid, config: &Config) -> (Operation, Change) {
-    (Operation::cancel(&[id], false, config), Change::CancelOne(id))
+    (Operation::cancel(&[id], Cancellation::All, config), Change::CancelOne(id))
 }
 
 pub(super) fn cancel_many(
     request: &Request<'_, Endpoint>,
+    cancellation: Cancellation,
     config: &Config,
 ) -> Result<(Operation, Change), Response> {
     let (tasks, _) = validation::task_ids(&request.body, CANCEL_MAX)?;
-    let only_queued = request.to == Endpoint::CancelQueued;
-    Ok((Operation::cancel(&tasks, only_queued, config), Change::CancelMany { only_queued }))
+    Ok((Operation::cancel(&tasks, cancellation, config), Change::CancelMany(cancellation)))
 }
 
 pub(super) fn retry(id: Uuid) -> (Operation, Change) {
@@ -141,10 +139,13 @@ impl Change {
                 (_, 0) => responses::already_ended(),
                 _ => responses::changed(id, "FAILED"),
             },
-            Self::CancelMany { only_queued } => {
+            Self::CancelMany(cancellation) => {
                 let _known = reply.number();
                 let ids: Vec<String> = reply.ids().iter().map(|id| format!("\"{id}\"")).collect();
-                responses::ok(responses::cancelled(ids.len() as u64, only_queued.then_some(&ids)))
+                responses::ok(responses::cancelled(
+                    ids.len() as u64,
+                    (cancellation != Cancellation::All).then_some(&ids),
+                ))
             }
             Self::Retry(id) => match &*reply.text() {
                 "ok" => responses::changed(id, "QUEUED"),
@@ -162,6 +163,7 @@ fn accepted(submitted: Submitted, chosen: &[Option<Uuid>], config: &Config) -> R
         Submitted::Accepted(receipt) => return Ok(receipt.ids(chosen)),
         Submitted::UnknownFunction(id) => responses::unknown_function(&config.compatibility, id),
         Submitted::IdOfFunction(id) => responses::id_of_function(id),
+        Submitted::IdOfOtherTask(id) => responses::id_of_other_task(id),
         Submitted::UnknownInputs(ids) => {
             responses::unknown_input(&config.compatibility, &Vec::from_iter(ids))
         }

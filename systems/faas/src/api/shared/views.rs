@@ -13,7 +13,7 @@ use machine::CoreId;
 use std::collections::BTreeMap;
 
 fn view<'a>(description: &'a Description, inputs: &'a [Uuid]) -> Option<TaskView<'a>> {
-    let Description { ref task, function_id, ref function, attempts, ref group, now, delayed_until } =
+    let Description { ref task, function_id, ref function, attempts, ref group, now, delayed_until, .. } =
         *description;
     let group = group.as_deref();
     Some(TaskView {
@@ -22,6 +22,8 @@ fn view<'a>(description: &'a Description, inputs: &'a [Uuid]) -> Option<TaskView
         function,
         state: task.state()?,
         attempts,
+        retried: description.retried,
+        last_error: Some(&description.last_error),
         times: task.times,
         now,
         delayed_until,

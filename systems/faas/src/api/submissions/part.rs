@@ -5,7 +5,7 @@
 //! called a *part*. `api/submissions.rs` describes the protocol.
 
 use crate::api::Api;
-use crate::api::responses::{id_of_function, missing_data, refusal, unknown_function};
+use crate::api::responses::{id_of_function, id_of_other_task, missing_data, refusal, unknown_function};
 use crate::apps::FOREIGN_INPUT;
 use crate::data::DataId;
 use crate::message::{
@@ -41,7 +41,15 @@ impl Api {
     /// Removes the calls whose tasks already exist, and checks the remaining calls. Their *inputs*, the tasks whose results they need, are
     /// not checked here.
     pub(super) fn check_part(&self, part: &mut Part, store: &Store) -> Result<(), Refusal> {
-        part.calls.retain(|call| store.tasks.find(call.id).is_none());
+        let mut taken = None;
+        part.calls.retain(|PartCall { id, call, .. }| {
+            let Some((task, _)) = store.tasks.find(*id) else { return true };
+            taken = taken.or(store.functions.are_different(task.call.function, call.function).then_some(*id));
+            false
+        });
+        if let Some(id) = taken {
+            return Err(Refusal::Other(id_of_other_task(id)));
+        }
         self.check_calls(part, store).or_else(|_| {
             // Only the first call with a given ID counts. Repeated IDs are rare, so they are looked for only after a refusal.
             let mut seen = BTreeSet::new();

@@ -1,13 +1,16 @@
 // The dialog for one task: its state, why it waits, its inputs, its traceback and its live output.
 /* global kit */
 import { Terminal } from "./terminal.js";
-import { duration, find, link_to, list_link, selection, short_id, show_message, state_kind, state_name, time, workers_by_task } from "./view.js";
+import { duration, find, is_app_function, link_to, list_link, selection, short_id, show_message, state_kind, state_name, time, workers_by_task } from "./view.js";
 
 /** @import { Status, Worker } from "./types.d.ts" */
 /** @typedef {{id: string, attempt: number, offset: number, shown: string, terminal: Terminal, worker?: Worker}} Watch */
 
 const REFRESH_MS = 500;
 const TASK_ID = /^[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$/i;
+
+const APP_OUTPUT = "A task of an application prints to the log of its worker. Only its progress, from update_state, appears here.";
+const READ_ONLY = "A read-only token cannot see output, tracebacks, arguments or the messages of errors.";
 
 const dialog = /** @type {HTMLDialogElement} */ (find("details"));
 const elapsed = kit.element("span");
@@ -17,6 +20,8 @@ const elapsed = kit.element("span");
  * @type {Watch | null}
  */
 let current = null;
+/** Whether the service has refused to send output, which it does for a read-only token. */
+let is_read_only = false;
 
 const has_ended = (/** @type {Status} */ task) => !["QUEUED", "RUNNING"].includes(task.status);
 
@@ -43,10 +48,11 @@ function show_status(task, failure, worker) {
     ...fact("State", state_name(task.state), state_kind(task.state)),
     ...fact("Worker", worker && `${short_id(worker.worker_id)} (PID ${worker.pid})`),
     ...fact("Running for", task.elapsed_s === undefined ? "" : [elapsed]),
-    ...fact("Starts at", starts_at === undefined ? "" : time(starts_at)),
+    ...fact(task.last_error ? "Retries at" : "Starts at", starts_at === undefined ? "" : time(starts_at)),
     ...fact("Reason", task.missing, "warn"),
     ...fact("Waiting for", task.waiting_for?.map(task_link)),
-    ...fact("Error", failure.error, "bad"),
+    ...fact("Error", failure.error ?? task.error, state_kind(task.state)),
+    ...fact("Last error", task.last_error, "bad"),
     ...fact("Arguments", failure.arguments, "id"),
     ...fact("Caused by", cause && [task_link(cause)]),
     ...fact("Inputs", task.inputs?.map(task_link)),
@@ -57,8 +63,9 @@ function show_status(task, failure, worker) {
     ...fact("ID", task.task_id),
   );
   show_message("traceback", failure.traceback ?? "");
-  find("cancel").hidden = has_ended(task);
-  find("retry").hidden = !["dead", "failed"].includes(task.state) || Boolean(cause);
+  show_message("output-note", is_read_only ? READ_ONLY : is_app_function(task.function_id) ? APP_OUTPUT : "");
+  find("cancel").hidden = is_read_only || has_ended(task);
+  find("retry").hidden = is_read_only || !["dead", "failed"].includes(task.state) || Boolean(cause);
 }
 
 /** Appends output, and scrolls to its end unless the reader has scrolled up. */
@@ -83,14 +90,24 @@ async function ask_failure(/** @type {string} */ id) {
   return { ...(await kit.ask("GET", `/arguments/${id}`)), ...(await kit.ask("GET", `/result/${id}`)) };
 }
 
+/** @returns {Promise<{output: string, offset: number, attempt: number}>} */
+async function ask_output(/** @type {Watch} */ watch, /** @type {Status} */ task) {
+  try {
+    if (!is_read_only) return await kit.ask("GET", `/output/${watch.id}?offset=${watch.offset}&attempt=${watch.attempt}`);
+  } catch (error) {
+    if (/** @type {{status?: number}} */ (error).status !== 403) throw error;
+    is_read_only = true;
+  }
+  return { output: "", offset: 0, attempt: task.attempts };
+}
+
 /** Updates the dialog once. Returns whether there is nothing more to watch. */
 async function update(/** @type {Watch} */ watch) {
   /** @type {Status} */
   const task = await kit.ask("GET", `/status/${watch.id}`);
-  /** @type {{output: string, offset: number, attempt: number}} */
-  const piece = await kit.ask("GET", `/output/${watch.id}?offset=${watch.offset}&attempt=${watch.attempt}`);
+  const piece = await ask_output(watch, task);
   // The result of a completed task is not requested, because it may be large and would count as fetched.
-  const failure = state_kind(task.state) === "bad" ? await ask_failure(watch.id) : {};
+  const failure = state_kind(task.state) === "bad" && !is_read_only ? await ask_failure(watch.id) : {};
   const worker = await find_worker(watch, task);
   if (watch !== current) return true;
 
@@ -127,7 +144,7 @@ export function show_details() {
   if (!id) return dialog.close();
   kit.say("details-title", "Task");
   find("facts").replaceChildren();
-  for (const part of ["cancel", "retry", "traceback"]) find(part).hidden = true;
+  for (const part of ["cancel", "retry", "traceback", "output-note"]) find(part).hidden = true;
   show_message("details-trouble", current ? "" : `"${id}" is not a task ID, which is a UUID.`);
   if (!dialog.open) dialog.showModal();
   if (current) follow(current);

@@ -2,7 +2,7 @@
 /* global kit */
 import { show_details } from "./details.js";
 import * as tables from "./tables.js";
-import { find, link_to, selection, show_message, workers_by_task } from "./view.js";
+import { find, link_to, selection, short_id, show_message, workers_by_task } from "./view.js";
 
 /** @import { Group, Registration, Summary, TaskRow, Worker } from "./types.d.ts" */
 
@@ -76,7 +76,8 @@ async function refresh_summary() {
 async function refresh_functions() {
   /** @type {{functions: Registration[]}} */
   const { functions } = await kit.ask("GET", "/functions");
-  tables.functions.tell(functions.sort((one, other) => one.name.localeCompare(other.name)));
+  functions.sort((one, other) => one.name.localeCompare(other.name));
+  tables.functions.tell([...Map.groupBy(functions, (each) => each.name).values()]);
   offer("function", functions.map((each) => each.name));
 }
 
@@ -95,12 +96,18 @@ async function refresh_groups() {
   offer("group", groups.map((each) => each.name));
 }
 
+function describe_sandbox(/** @type {Worker} */ { jails, remarks }) {
+  return `Sandbox restrictions: ${jails.join(", ") || "none"}.${remarks ? ` Unavailable: ${remarks}.` : ""}`;
+}
+
 /** Returns the reasons why local workers are not running. */
 async function refresh_workers(/** @type {WorkerList} */ worker_list) {
   const { workers, missing = [] } = await worker_list;
   tables.workers.tell(workers.sort((one, other) => one.worker_id.localeCompare(other.worker_id)));
-  const remarks = [...new Set(workers.map((worker) => worker.remarks).filter(Boolean))].join(" ");
-  kit.say("jails", workers.length ? remarks || "All sandbox restrictions are active." : "No worker is connected.");
+  const sandboxes = [...Map.groupBy(workers, describe_sandbox)].map(([text, same]) =>
+    same.length === workers.length ? text : `${same.map((worker) => short_id(worker.worker_id)).join(", ")}: ${text}`,
+  );
+  kit.say("jails", sandboxes.join("\n") || "No worker is connected.");
   return missing.join("\n");
 }
 

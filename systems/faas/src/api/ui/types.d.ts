@@ -1,4 +1,5 @@
 // The responses of the REST interface, as far as the page reads them.
+/// <reference lib="es2024.collection" />
 /// <reference path="../../../../../runtime/web/kit/kit.d.ts" />
 
 export type Counts = Record<"queued" | "running" | "completed" | "failed" | "cancelled", number>;
@@ -16,11 +17,13 @@ export interface Summary {
 interface Task {
   task_id: string;
   function: string | null;
+  function_id: string;
   status: string;
   state: string;
   attempts: number;
   group?: string;
   error?: string;
+  last_error?: string;
   cause?: string;
   elapsed_s?: number;
   starts_at?: number;

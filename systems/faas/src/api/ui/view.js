@@ -27,6 +27,18 @@ export function duration(/** @type {number} */ seconds) {
   return minutes ? `${minutes} min ${rest} s` : `${rest} s`;
 }
 
+/** Whether a function belongs to an application. The ID of such a function is a UUID of version 8. */
+export const is_app_function = (/** @type {string} */ id) => id[14] === "8";
+
+/** A name that is not a word is a JSON string after an extra space. See apps.rs. */
+const APP_LABEL = /^app ( "(?:[^"\\]|\\.)*"|[^ ]+) (?: "(?:[^"\\]|\\.)*"|[^ ]+)(?: ([^ ]+))?$/s;
+
+/** Joins distinct labels. An application has a label for each task, which is shortened to the application and the queue. */
+export function label_list(/** @type {string[]} */ labels) {
+  const short = labels.map((label) => label.replace(APP_LABEL, (_, app, queue) => `app ${app.trim()}${queue ? `: ${queue}` : ""}`));
+  return [...new Set(short)].join(", ") || "–";
+}
+
 /** Maps the IDs of running tasks to their workers. */
 export const workers_by_task = (/** @type {Worker[]} */ workers) =>
   new Map(workers.flatMap((worker) => worker.task_ids.map((id) => [id, worker])));

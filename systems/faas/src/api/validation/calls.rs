@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The longest timeout and the longest retry delay of a task, in seconds: a week.
 const SECONDS_MAX: f64 = 7.0 * 24.0 * 3600.0;
 
-/// The longest delay before a task's first attempt, in seconds: 100 years. The shared store's script computes the start time in
+/// The longest time until a task's first attempt or its expiry, in seconds: 100 years. The shared store's script computes such a time in
 /// microseconds as a floating-point number, which is exact until the year 2255.
 const DELAY_SECONDS_MAX: f64 = 36_525.0 * 24.0 * 3600.0;
 
@@ -87,6 +87,8 @@ struct ExecuteBody<'b> {
     group_index: Option<u64>,
     group_size: Option<u64>,
     group_chunksize: Option<u64>,
+    expires_s: Option<f64>,
+    ignore_result: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -110,12 +112,18 @@ impl<'b> ExecuteBody<'b> {
             Some(seconds) if seconds > 0.0 => Some(milliseconds(seconds)?.max(1)),
             Some(_) => return None,
         };
+        let expires_ms = match self.expires_s {
+            Some(seconds) => Some(delay_milliseconds(seconds)?),
+            None => None,
+        };
         let options = CallOptions {
             retries: self.retries.unwrap_or(0),
             retry_delay_ms: milliseconds(self.retry_delay_s.unwrap_or(0.0))?,
             delay_ms: delay_milliseconds(self.delay_s.unwrap_or(0.0))?,
             priority: self.priority.unwrap_or(0),
             reads_data: self.data.is_some(),
+            expires_ms,
+            ignores_result: self.ignore_result.unwrap_or(false),
         };
         let data = self.data.unwrap_or_default();
         let is_valid = options.retries <= RETRIES_MAX
@@ -204,7 +212,12 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Exe
     let mut seconds = |name, least| errors.number(fields, &under(name), (least, SECONDS_MAX));
     let timeout = seconds("timeout_s", Bound::Excluded(0.0));
     let retry_delay = seconds("retry_delay_s", Bound::Included(0.0));
-    let delay = errors.number(fields, &under("delay_s"), (Bound::Included(0.0), DELAY_SECONDS_MAX));
+    let [delay, expires] = ["delay_s", "expires_s"]
+        .map(|name| errors.number(fields, &under(name), (Bound::Included(0.0), DELAY_SECONDS_MAX)));
+    let ignores_result = fields.get("ignore_result").and_then(Value::as_bool);
+    if ignores_result.is_none() && has(fields, "ignore_result") {
+        errors.add(&under("ignore_result"), "value could not be parsed to a boolean", "type_error.bool");
+    }
     let retries = errors.integer(fields, &under("retries"), (0, RETRIES_MAX.into()));
     let priority = errors.integer(fields, &under("priority"), ((-PRIORITY_MAX).into(), PRIORITY_MAX.into()));
     let data = match fields.get("data") {
@@ -223,6 +236,8 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Exe
         delay_ms: delay.and_then(delay_milliseconds).unwrap_or(0),
         priority: priority.unwrap_or(0) as i8,
         reads_data: fields.get("data").is_some_and(Value::is_array),
+        expires_ms: expires.and_then(delay_milliseconds),
+        ignores_result: ignores_result.unwrap_or(false),
     };
     Some(Execute {
         function: function?,

@@ -9,6 +9,9 @@ use serde_json::Value;
 /// The maximum length of the worker label in the `queue` field, and of the names in an application, in bytes.
 const LABEL_MAX: usize = 255;
 
+/// The maximum length of a qualified name, in bytes.
+const QUALIFIED_NAME_MAX: usize = 1024;
+
 /// The maximum number of environment variables, and the maximum bytes of all their names and values.
 const VARIABLES_MAX: usize = 1000;
 const ENV_BYTES_MAX: usize = 64 * 1024 - 1;
@@ -47,6 +50,19 @@ pub(crate) fn function_settings(body: &[u8]) -> Result<FunctionSettings, Validat
         concurrency: concurrency.map(|limit| limit as u32),
         rate_limit,
         retry_filter: RetryFilter { retry_on, dont_retry_on },
+    })
+}
+
+/// Parses the field `qualified_name` of a registration, which is empty if it is missing.
+pub(crate) fn qualified_name(body: &[u8]) -> Result<Box<str>, ValidationError> {
+    #[derive(serde::Deserialize)]
+    struct Body {
+        qualified_name: Option<String>,
+    }
+    let name = serde_json::from_slice(body).map(|body: Body| body.qualified_name.unwrap_or_default());
+    name.ok().filter(|name| name.len() <= QUALIFIED_NAME_MAX).map(Box::from).ok_or_else(|| {
+        let message = format!("ensure this value is a string of at most {QUALIFIED_NAME_MAX} bytes");
+        FieldErrors::one(&["body", "qualified_name"], &message, "value_error.name")
     })
 }
 

@@ -1,4 +1,5 @@
 -- The reports of a dispatcher about its attempts. Repeating a report after a lost reply has no further effect.
+-- script.rs declares the names that other files use.
 --
 --   output:ID   string: the end of the output that a running task has printed
 
@@ -56,6 +57,20 @@ local function replace_payload(task, payload)
   add(totals, 'task_bytes', #replaced - #encoded)
 end
 
+-- The results of revoked and of expired tasks, which each exchange supplies.
+unwanted_results = {}
+
+-- Cancels a task that must not start another attempt, and returns whether it has. See tasks/revocation.rs.
+function cancel_if_unwanted(task)
+  local extra = task.extra
+  local reason = extra.is_revoked and 'revoked' or extra.expires_at and extra.expires_at <= now and 'expired'
+  if reason then
+    finish(task, 'cancelled', unwanted_results[reason])
+    remind(now)
+  end
+  return reason
+end
+
 -- Each of these functions reads the rest of one report. It returns a reason if it refuses the report.
 local reports = {}
 
@@ -95,6 +110,9 @@ function reports.result(task, attempt)
   task.holder, extra.retried = '', math.min(retried + 1, RETRIED_MAX)
   add(totals, 'all_retried', 1)
   count_event(task, 'retried')
+  local message = error_of(result)
+  extra.last_error = string.sub(message, 1, char_boundary(message, limits.last_error_max, -1))
+  cancel_if_unwanted(task)
 end
 
 -- The worker or its process was lost. `result` applies if this was the last attempt.
@@ -109,6 +127,7 @@ function reports.lost(task, attempt)
     else
       add_incident('interrupted', task, reason)
       enqueue(task, now + backoff(limits.pause, lost - 1, limits.pause_max))
+      cancel_if_unwanted(task)
     end
   end
 end
@@ -121,6 +140,7 @@ function reports.returned(task, attempt)
     if task.extra.start then
       rates.undo_start(task)
     end
+    cancel_if_unwanted(task)
   end
 end
 
@@ -144,7 +164,7 @@ end
 function reports.resumed(task, attempt)
   if not is_open(task, attempt) then
     return 'revoked'
-  elseif not is_leased(task) and concurrency_left(load_function(task.function_id)) <= 0 then
+  elseif not is_leased(task) and concurrency_left(task.function_id) <= 0 then
     -- The number must not be reused, because the worker will report this attempt as cancelled.
     task.attempts, task.holder = attempt, caller
     save_task(task)
@@ -189,7 +209,7 @@ function reports.output(task, attempt)
 end
 
 -- Applies all reports, and returns the indexes of the refused ones.
-local function apply_reports()
+function apply_reports()
   local refused = {}
   for index, id in ipairs(prefetch_tasks(split(next_text(), ID_LENGTH))) do
     local apply = reports[next_text()]

@@ -74,12 +74,17 @@ end
 -- Claims up to `count` tasks of a lane. The first `free` tasks get a slot, and their positions are added to
 -- `claim.running`. The others are prefetched. Returns the number of tasks that it took.
 local function claim_from(lane, called, count, free, claim)
-  local key, taken = 'lane:' .. lane, 0
+  local key, read, taken = 'lane:' .. lane, 0, 0
   local has_rate_limit = called and called.interval
   for _, id in ipairs(prefetch_tasks(call('ZRANGE', key, '0', count - 1))) do
     local task = load_task(id)
-    taken = taken + 1
-    if task and task.state == 'queued' then
+    local is_queued = task and task.state == 'queued'
+    if is_queued and cancel_if_unwanted(task) then
+      -- The task has already left the lane.
+      claim.cancelled = claim.cancelled + 1
+    elseif is_queued then
+      read = read + 1
+      taken = taken + 1
       hold(task, task.attempts + 1, caller, taken > free)
       task.sent = now
       if has_rate_limit then
@@ -92,9 +97,13 @@ local function claim_from(lane, called, count, free, claim)
       if claim.bytes >= CLAIM_BYTES then
         break
       end
+    else
+      read = read + 1
     end
   end
-  call('ZREMRANGEBYRANK', key, '0', taken - 1)
+  if read > 0 then
+    call('ZREMRANGEBYRANK', key, '0', read - 1)
+  end
   return taken
 end
 
@@ -109,7 +118,7 @@ local function claim_for(kind, offer, is_short, routes, claim)
     end
     local function_id = parse_lane(lane)
     local called = load_function(function_id)
-    local places = concurrency_left(called)
+    local places = concurrency_left(function_id)
     local allowed = called and called.interval and math.min(places, rates.left(called)) or places
     -- A prefetched task would use up its function's concurrency limit without running.
     local may_prefetch = is_short[function_id] and places == math.huge
@@ -118,7 +127,7 @@ local function claim_for(kind, offer, is_short, routes, claim)
       block_lane(route, lane, called.scope)
     elseif allowed <= 0 then
       rates.throttle_lane(route, lane, called)
-    elseif room <= 0 or claim.bytes >= CLAIM_BYTES then
+    elseif room <= 0 or claim.bytes >= CLAIM_BYTES or claim.cancelled >= STEP then
       break
     else
       local share = is_app(kind) and count_before(lane, second_score) or math.ceil(room / lanes)

@@ -46,7 +46,8 @@ local function held_attempts()
 end
 
 local function claim_tasks(request, kinds)
-  local claim, backlog, routes = { ids = {}, attempts = {}, running = {}, retried = {}, bytes = 0 }, {}, load_routes()
+  local claim = { ids = {}, attempts = {}, running = {}, retried = {}, bytes = 0, cancelled = 0 }
+  local backlog, routes = {}, load_routes()
   for index, offer in ipairs(request.offers) do
     backlog[index] = claim_for(kinds[index], offer, request.short, routes, claim) and 1 or 0
   end
@@ -81,6 +82,8 @@ end
 
 function operations.exchange()
   local request, worker_list = cjson.decode(next_text()), next_text()
+  unwanted_results.revoked = next_result()
+  unwanted_results.expired = next_result()
   local previous, kinds = get_record('dispatchers', caller), cjson.decode(request.kinds)
   -- A request from an abandoned connection can arrive after its replacement.
   if previous and previous.number >= request.number then

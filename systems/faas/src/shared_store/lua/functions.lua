@@ -26,6 +26,13 @@ local function name_scope(name)
   return 'f' .. string.sub(redis.sha1hex(name), 1, 16)
 end
 
+-- Returns the application or the qualified name of a function. See `Function::qualifier` and apps.rs.
+local function qualifier(called)
+  local label = called.label
+  local quoted = string.match(string.gsub(label, '\\.', '__'), '^app  "[^"]*"')
+  return quoted and string.sub(label, 1, #quoted) or string.match(label, '^app [^ ]+') or called.qualified_name or ''
+end
+
 local function function_name(id)
   local found = load_function(id)
   return found and found.name or ''
@@ -95,7 +102,7 @@ function operations.register()
     description = next_text(),
     interval = next_number(),
   }
-  for _, name in ipairs({ 'rate_limit', 'retry_on', 'dont_retry_on' }) do
+  for _, name in ipairs({ 'rate_limit', 'retry_on', 'dont_retry_on', 'qualified_name' }) do
     local text = next_text()
     new[name] = text ~= '' and text or nil
   end

@@ -12,6 +12,7 @@ local function describe_task(task)
     task.attempts, wall_time(task.accepted), wall_time(task.sent), wall_time(task.ended),
     group_of(task) and task.extra.group_name or false,
     wall_time(now), delayed_until and wall_time(delayed_until) or false,
+    task.extra.retried or 0, task.extra.last_error,
   }
 end
 
@@ -22,7 +23,7 @@ function operations.status()
   end
   local called = not HAS_ENDED[task.state] and not is_leased(task) and load_function(task.function_id)
   local is_limited = called and task.state == 'queued'
-    and (concurrency_left(called) <= 0 or called.interval and rates.left(called) <= 0)
+    and (concurrency_left(task.function_id) <= 0 or called.interval and rates.left(called) <= 0)
   return {
     describe_task(task),
     task.extra.first_inputs or '',
@@ -36,6 +37,11 @@ end
 function operations.payload_end()
   local task, bytes = load_task(next_text()), next_number()
   return task and { shown_state(task), string.sub(get_string('call:', task.id) or '', -bytes) } or {}
+end
+
+function operations.unfinished_call()
+  local task = load_task(next_text())
+  return task and { 1, not HAS_ENDED[task.state] and get_string('call:', task.id) } or {}
 end
 
 function operations.output()

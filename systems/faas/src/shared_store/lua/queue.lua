@@ -94,12 +94,31 @@ local function close_lane(route, lane)
   call('ZREM', 'route:' .. route.name, lane)
 end
 
--- Returns how many more tasks of a function may run.
-local function concurrency_left(called)
+-- Returns how many more tasks of a function may run, or a positive lower bound of that number. The scope's count also
+-- includes the tasks of unrelated functions with the same name, so it is exact only if no other function has tasks.
+local function concurrency_left(function_id)
+  local called = load_function(function_id)
   if not called or called.concurrency == 0 then
     return math.huge
   end
-  return called.concurrency - scope_counts[called.scope].running
+  local counts = scope_counts[called.scope]
+  local left = called.concurrency - counts.running
+  local unfinished = counts.queued + counts.delayed + counts.waiting + counts.running + counts.dead
+  if left > 0 or unfinished == function_uses[function_id].tasks then
+    return left
+  end
+  flush_key('scope:' .. called.scope)
+  flush_key('state:running')
+  local own = qualifier(called)
+  local running = redis.call('ZINTER', 2, prefix .. 'state:running', prefix .. 'scope:' .. called.scope)
+  for _, id in ipairs(prefetch_tasks(running)) do
+    local task = load_task(id)
+    local other = task and load_function(task.function_id)
+    if other and qualifier(other) ~= own then
+      left = left + 1
+    end
+  end
+  return left
 end
 
 local function block_lane(route, lane, scope)

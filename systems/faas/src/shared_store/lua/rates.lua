@@ -1,15 +1,19 @@
 -- Rate limits, which follow the rules of persistence/semaphore.rs. A task is due one interval after the previous start
--- in its scope. Until then, its lane is off its route, so claims do not see it.
+-- of a function with the same name and qualifier. Until then, its lane is off its route, so claims do not see it.
 --
---   last_starts              sorted set: scopes by the time of their latest start under a rate limit
+--   last_starts              sorted set: each `rates.key` by the time of its latest start under a rate limit
 --   throttled                sorted set: lanes by the time at which their next task is due
 --   totals.throttled_until   no lane in `throttled` is due before this time; 0 if there is no such lane
 
 local rates = { LATENESS_MAX = 0.1 * SECOND, IDLE = SECOND, INTERVAL_MAX = 24 * 3600 * SECOND }
 
+function rates.key(called)
+  return called.scope .. qualifier(called)
+end
+
 -- Returns the nominal time of a function's next start, and the time of the previous start.
 function rates.next_start(called)
-  local last = tonumber(call('ZSCORE', 'last_starts', called.scope) or 0)
+  local last = tonumber(call('ZSCORE', 'last_starts', rates.key(called)) or 0)
   local at = last + called.interval
   if now - at > rates.IDLE then
     at = now
@@ -30,7 +34,7 @@ function rates.record_start(called, task)
   if last == 0 then
     call('ZREMRANGEBYSCORE', 'last_starts', '-inf', digits(now - rates.INTERVAL_MAX))
   end
-  write('ZADD', 'last_starts', digits(at), called.scope)
+  write('ZADD', 'last_starts', digits(at), rates.key(called))
   task.extra.start = { at = digits(at), previous = digits(last) }
   -- If the clock is set back, `now` must not continue from a time before this start.
   next_time()
@@ -38,9 +42,9 @@ end
 
 -- Takes back the start of a task that has not run, unless another start has followed.
 function rates.undo_start(task)
-  local start = task.extra.start
-  if tonumber(call('ZSCORE', 'last_starts', task.scope) or 0) == tonumber(start.at) then
-    write('ZADD', 'last_starts', start.previous, task.scope)
+  local start, key = task.extra.start, rates.key(load_function(task.function_id))
+  if tonumber(call('ZSCORE', 'last_starts', key) or 0) == tonumber(start.at) then
+    write('ZADD', 'last_starts', start.previous, key)
   end
 end
 

@@ -131,15 +131,20 @@ local function count_event(task, event)
   add(counts, event, 1)
 end
 
+local function error_of(result)
+  -- The error follows two times of 8 bytes and its own length.
+  local length = #result.encoded >= 20 and struct.unpack('<I4', result.encoded, 17) or 0
+  return string.sub(result.encoded, 21, 20 + length)
+end
+
 -- Commits the result of a task that has not ended. No other function writes a result.
 local function finish(task, state, result)
   if state == 'failed' or state == 'dead' then
-    -- The error follows two times of 8 bytes and its own length.
-    local length = #result.encoded >= 20 and struct.unpack('<I4', result.encoded, 17) or 0
     local cause = task.extra.cause
     local origin = cause and 'input task ' .. cause[1] .. ' (' .. cause[2] .. ') failed: ' or ''
-    add_incident('failed', task, origin .. string.sub(result.encoded, 21, 20 + length))
+    add_incident('failed', task, origin .. error_of(result))
   end
+  task.extra.last_error = nil
   dequeue(task)
   set_state(task, state)
   add(totals, 'all_' .. state, 1)
@@ -164,6 +169,9 @@ local function finish(task, state, result)
     task.extra.large_bytes = task.value_bytes
   end
   count_result(task, 1)
+  if state == 'completed' and task.extra.ignores_result and not group_of(task) then
+    task.extra.fetched = next_time()
+  end
   if task.extra.pins then
     set_size('pinned_bytes', task.id, ended_bytes(task))
     write('RPUSH', 'settling', task.id)
@@ -229,13 +237,16 @@ function operations.results()
 end
 
 function operations.cancel()
-  local ids, only_queued, result = split(next_text(), ID_LENGTH), next_number() == 1, next_result()
+  local ids, kind, result = split(next_text(), ID_LENGTH), next_text(), next_result()
   local cancelled, known = {}, 0
   ignore_memory_limit()
   for _, id in ipairs(prefetch_tasks(ids)) do
     local task = load_task(id)
     known = known + (task and 1 or 0)
-    if task and not HAS_ENDED[task.state] and not (only_queued and is_leased(task)) then
+    if task and is_leased(task) and kind == 'revoke' then
+      task.extra.is_revoked = true
+      save_task(task)
+    elseif task and not HAS_ENDED[task.state] and not (kind == 'queued' and is_leased(task)) then
       if is_leased(task) then
         notify('revoked', id)
       end

@@ -61,7 +61,7 @@ function operations.retry()
     hold_call(task, inputs)
   end
   add(totals, 'task_bytes', TASK_BYTES + task.call_bytes)
-  task.extra.lost, task.extra.retried = nil, nil
+  task.extra.lost, task.extra.retried, task.extra.is_revoked, task.extra.expires_at = nil, nil, nil, nil
   enqueue(task)
   return { 'ok' }
 end

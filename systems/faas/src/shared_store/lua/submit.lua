@@ -29,13 +29,21 @@ local function is_app_function(id)
   return string.sub(id, 15, 15) == '8'
 end
 
--- Reads the calls, and returns those whose task does not exist yet, their IDs, and their inputs that do not exist. For
--- an application, a sandboxed task does not exist.
+-- Whether a call cannot be a repetition of an existing task. See `Functions::are_different`.
+local function is_other_task(task, function_id)
+  local called, earlier = load_function(function_id), load_function(task.function_id)
+  return called and (called.scope ~= task.scope or earlier and qualifier(earlier) ~= qualifier(called))
+end
+
+-- Reads the calls, and returns those whose task does not exist yet, their IDs, their inputs that do not exist, and an
+-- ID that belongs to another task. For an application, a sandboxed input does not exist.
 local function read_new_calls()
-  local calls, ids, is_new, unknown = {}, {}, {}, {}
+  local calls, ids, is_new, unknown, taken = {}, {}, {}, {}, nil
   for _, id in ipairs(prefetch_tasks(split(next_text(), ID_LENGTH))) do
     local function_id, encoded, options = next_text(), next_text(), next_text()
-    if not is_new[id] and not packed_tasks[id] then
+    if packed_tasks[id] then
+      taken = taken or is_other_task(load_task(id), function_id) and id
+    elseif not is_new[id] then
       options = options == '' and NO_OPTIONS or cjson.decode(options)
       local inputs = options.inputs or NO_OPTIONS
       for _, input in ipairs(inputs) do
@@ -50,7 +58,7 @@ local function read_new_calls()
       calls[#ids] = { id = id, function_id = function_id, encoded = encoded, options = options, bytes = bytes }
     end
   end
-  return calls, ids, unknown
+  return calls, ids, unknown, taken
 end
 
 -- Returns a refusal if the calls lack something or exceed a limit. The checks have the order of `check_calls` in
@@ -99,6 +107,7 @@ local function accept(new, doomed)
     extra = options == NO_OPTIONS and {} or {
       priority = options.priority, data = options.data, retries = options.retries,
       retry_delay = options.retry_delay, not_before = options.delay and now + options.delay,
+      expires_at = options.expires and now + options.expires, ignores_result = options.ignores_result,
     },
   }
   tasks[task.id] = task
@@ -128,8 +137,8 @@ function operations.submit()
   if known then
     return { 'ok', known }
   end
-  local calls, ids, unknown_inputs = read_new_calls()
-  local refusal = #calls > 0 and check_calls(calls, ids, unknown_inputs)
+  local calls, ids, unknown_inputs, taken = read_new_calls()
+  local refusal = taken and { 'id_of_other_task', taken } or #calls > 0 and check_calls(calls, ids, unknown_inputs)
   if refusal then
     return refusal
   elseif #calls > 0 then

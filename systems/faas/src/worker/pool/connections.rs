@@ -62,7 +62,12 @@ impl SlotPool {
             let is_starting = matches!(slot.stage, Stage::Starting(_));
             is_starting && slot.launch == hello.launch && slot.secret == hello.secret
         });
-        slot.map(|slot| slot.connect(conn)).is_some()
+        let Some(slot) = slot else { return false };
+        slot.connect(conn);
+        if let Some(report) = self.on_ready.take() {
+            report();
+        }
+        true
     }
 
     /// Handles a slot's report. Returns `false` if it is not for the task that the slot is running.

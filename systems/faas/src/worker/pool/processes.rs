@@ -124,6 +124,7 @@ impl SlotPool {
         let upkeep = [
             self.shrink(cx),
             self.break_deadlock(cx),
+            self.requeue_blocked(cx),
             self.poll_output(cx),
             self.recall_from_slots(cx),
             self.return_stuck(cx),

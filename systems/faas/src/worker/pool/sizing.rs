@@ -19,6 +19,10 @@ const IDLE_MAX: Duration = Duration::from_secs(2);
 /// this long, the worker fails the most recently started blocked task to free a place.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(30);
 
+/// A stopping worker takes no tasks, so the tasks for which its blocked tasks wait may never start. It waits this long for other workers to
+/// run them.
+const BLOCKED_STOP_MAX: Duration = Duration::from_secs(80);
+
 /// Whether a client has reserved the slot's process for its initializer.
 fn has_initializer(slot: &Slot) -> bool {
     slot.env.as_ref().is_some_and(|env| env.iter().any(|(name, _)| &**name == "FAAS_INITIALIZER"))
@@ -112,6 +116,18 @@ impl SlotPool {
             self.last_progress = cx.now();
         }
         Some(self.last_progress + DEADLOCK_AFTER)
+    }
+
+    /// Kills the blocked tasks of a worker that has been stopping for `BLOCKED_STOP_MAX`, which requeues them. Returns when to call this again.
+    pub(super) fn requeue_blocked(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        let due =
+            (self.is_shutting_down && self.blocked > 0).then(|| self.shutdown_began + BLOCKED_STOP_MAX)?;
+        for at in 0..self.slots.len() {
+            if due <= cx.now() && self.slots[at].is_blocked {
+                self.kill(at, KillReason::Stopped, cx);
+            }
+        }
+        Some(due)
     }
 
     fn longest_idle(&self) -> Option<usize> {

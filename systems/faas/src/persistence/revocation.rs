@@ -1,0 +1,42 @@
+//! Cancels the tasks that have been revoked or have expired. See `tasks/revocation.rs`.
+
+use super::record::Record;
+use super::{REFUSED_MAX, Store};
+use crate::pickle::ErrorClass;
+use crate::tasks::{Outcome, REVOKED};
+use crate::uuid::Uuid;
+use machine::Context;
+
+impl Store {
+    /// Cancels a task unless a worker has it, in which case the task gets no further attempt. Returns whether it was cancelled.
+    pub(crate) fn revoke(&mut self, id: Uuid, cx: &mut impl Context) -> bool {
+        if !self.tasks.is_dispatched(id) {
+            return self.end(id, Outcome::Cancelled, ErrorClass::Cancelled, REVOKED, cx).is_some();
+        }
+        if self.tasks.mark_revoked(id) {
+            self.log.append(&Record::Revoked { id }, None, cx);
+        }
+        false
+    }
+
+    /// Cancels a task that no worker has, if it must not start again. Returns whether it was cancelled.
+    pub(super) fn cancel_if_unwanted(&mut self, id: Uuid, cx: &mut impl Context) -> bool {
+        let why = self.tasks.find(id).and_then(|(task, _)| task.why_unwanted(cx.wall_time()));
+        why.is_some_and(|why| self.end(id, Outcome::Cancelled, ErrorClass::Cancelled, why, cx).is_some())
+    }
+
+    /// Like `cancel_if_unwanted`, for the task at the front of the queue.
+    pub(super) fn cancel_next_if_unwanted(&mut self, cx: &mut impl Context) -> bool {
+        let Some(task) = self.tasks.front() else { return false };
+        let id = task.id;
+        if task.why_unwanted(cx.wall_time()).is_none() || !self.cancel_if_unwanted(id, cx) {
+            return false;
+        }
+        let (count, recheck_at) = &mut self.refused;
+        *count += 1;
+        if *count >= REFUSED_MAX {
+            *recheck_at = Some(cx.now());
+        }
+        true
+    }
+}
