@@ -170,6 +170,21 @@ def ignore_result():
 
 
 @program
+def expires():
+    past = app.now() - datetime.timedelta(seconds=1)
+    results = [add.apply_async((1, 2), **each) for each in ({"expires": 600}, {"expires": 1, "countdown": 2})]
+    results.append(add.apply_async((1, 2), expires=past))
+    return [ended(result).state for result in results], raised(get, results[1])
+
+
+@program
+def revoke():
+    result = sleep.apply_async([0], countdown=3)
+    result.revoke()
+    return ended(result).state, raised(get, result)
+
+
+@program
 def send_task():
     return get(app.send_task("discovered", (6,), {"y": 7})), get(app.send_task(add.name, [1, 2]))
 

@@ -43,6 +43,12 @@ def rate_limit_of_an_unknown_task():
 
 
 @program
+def task_of_an_application_with_another_name():
+    caller = Celery("caller", broker=app.conf.broker_url, backend=app.conf.result_backend, set_as_current=False)
+    return get(caller.send_task("discovered", [2]))
+
+
+@program
 def memory_limit():
     Celery("other", set_as_current=False).conf.worker_max_memory_per_child = 100_000
 

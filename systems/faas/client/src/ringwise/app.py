@@ -91,6 +91,7 @@ class App:
         self.on_after_finalize = Signal("on_after_finalize")
         self._configure(config_source, settings)
         self._discoveries: list[Callable[[], None]] = []
+        self._sent_names: set[str] = set()
         self._results: DjangoResults | None = None
         self._eager = EagerWorker()
         service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
@@ -317,6 +318,9 @@ class App:
         if self._is_eager():
             self._import_tasks()
             return self.tasks[name]
+        if name not in self._sent_names:
+            self.control._check_owner(name)
+            self._sent_names.add(name)
         task: app_task.Task[Any] = app_task.Task()
         task._app, task.name, task._is_stand_in = self, checked_name(name), True
         return task

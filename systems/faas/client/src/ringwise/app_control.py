@@ -22,6 +22,7 @@ from .app_connections import Connections
 from .app_settings import DEFAULT_QUEUE
 from .connection import sentence
 from .errors import NotFoundError, ServiceError
+from .exceptions import NotRegistered
 
 if TYPE_CHECKING:
     Json = dict[str, Any]
@@ -125,9 +126,11 @@ class Control:
                     break
         return count
 
-    def ping(self, destination: Iterable[str] | None = None, timeout: float = 1.0) -> list[Json]:
-        """Returns `{NAME: {"ok": "pong"}}` for each connected worker."""
-        return [{name: reply} for name, reply in (self.inspect(destination, timeout).ping() or {}).items()]
+    def ping(
+        self, destination: Iterable[str] | None = None, timeout: float = 1.0, limit: int | None = None
+    ) -> list[Json]:
+        """Returns `{NAME: {"ok": "pong"}}` for each connected worker, or for `limit` of them."""
+        return [{name: reply} for name, reply in (self.inspect(destination, timeout).ping() or {}).items()][:limit]
 
     def inspect(self, destination: Iterable[str] | None = None, timeout: float = 1.0) -> Inspect:
         """Describes all workers of the application, or those whose names are in `destination`."""
@@ -136,6 +139,13 @@ class Control:
     def _get(self, path: str) -> Json:
         with self._connections.borrow() as connection:
             return inspection.get(connection, path, away_max=self._outage_timeout, answer_min=self._outage_timeout)
+
+    def _check_owner(self, task: str) -> None:
+        """Refuses a task that only the workers of another application have, because it would wait for ever."""
+        routes = (route_of(label) for worker in self._get("/workers")["workers"] for label in worker["labels"])
+        owners = {route.app for route in routes if route and route.task == task}
+        if owners and self._app not in owners:
+            raise NotRegistered(f"{task} belongs to the application {min(owners)}: give this App that name")
 
     def _routes(self) -> dict[str, Route]:
         """Returns the route of each of the application's functions, by the function's ID."""

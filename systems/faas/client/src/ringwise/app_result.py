@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, cast
 from . import app_control, app_current, app_progress, exceptions, inspection, states, task_ids
 from .celery_options import refuse_attribute
 from .connection import LOG, deadline, request_deadline, sentence
-from .errors import NotFoundError, ServiceError, TokenError
+from .errors import NotFoundError, RemoteError, ServiceError, TokenError
 from .exceptions import ChordError, Ignore, TaskRevokedError, TimeLimitExceeded, WorkerLostError
 from .outcomes import ENDED
 from .pickling import loaded, remote_exception
@@ -219,12 +219,13 @@ class TaskResult(Generic[T]):
         task = self.app.tasks.get(status["function"])
         if self.ignored or (word == "COMPLETED" and not needs_value):
             return Snapshot(states.PENDING, "") if self.ignored else Snapshot(states.SUCCESS, word)
+        untracked = Snapshot(states.RETRY if status.get("retries") else states.PENDING, word)
+        if status.get("retries") and status.get("last_error"):
+            untracked = untracked._replace(value=RemoteError(status["last_error"]))
         if word == "QUEUED":
-            return Snapshot(states.RETRY if status["attempts"] else states.PENDING, word)
+            return untracked
         is_tracked = task.track_started if task else self.app.conf.task_track_started
-        running = Snapshot(
-            states.STARTED if is_tracked else states.RETRY if status["attempts"] > 1 else states.PENDING, word
-        )
+        running = Snapshot(states.STARTED, word) if is_tracked else untracked
         try:
             if word in ENDED:
                 return self._outcome(self._wait(math.inf))
@@ -235,7 +236,9 @@ class TaskResult(Generic[T]):
             return Snapshot(states.FAILURE, word) if word in ENDED else running
         if state in ENDED and self._details()["status"] in ENDED:
             return self._snapshot(needs_value)
-        return running._replace(value=meta) if state in ("QUEUED", "RUNNING") else Snapshot(state, state, meta)
+        if state in ("QUEUED", "RUNNING"):
+            return running if meta is None else running._replace(value=meta)
+        return Snapshot(state, state, meta)
 
     def _end(self, timeout: float | None) -> Snapshot:
         if self.app._is_eager():

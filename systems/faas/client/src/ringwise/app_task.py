@@ -17,9 +17,17 @@ from .app_attempt import current
 from .app_eager import is_on
 from .app_request import Request, announce, confirm
 from .app_result import TaskResult
-from .app_settings import DEFAULT_QUEUE
+from .app_settings import DEFAULT_QUEUE, seconds_of
 from .canvas import Signature
-from .celery_options import FOR_CALLS, arguments_of, call_options, countdown_of, refuse_attribute, service_options
+from .celery_options import (
+    FOR_CALLS,
+    arguments_of,
+    call_options,
+    countdown_of,
+    refuse_attribute,
+    seconds_until,
+    service_options,
+)
 from .pickling import text
 from .running import RunningTask
 
@@ -189,8 +197,10 @@ class Task(RunningTask, Generic[T]):
         request = Request(self.name, chosen, 0, *arguments_of(args, kwargs))
         self._check_arguments(request.args, request.kwargs)
         encoded = self._encode(app, request, options)
-        fields = {**encoded.fields, "task_id": chosen}
+        fields = {**encoded.fields, **_expiry(encoded.options), "task_id": chosen}
         request._headers = {**encoded.headers, **_ancestors()}
+        if "expires_s" in fields:
+            request._headers["expires"] = _time_in(fields["expires_s"])
         if countdown is not None:
             fields.update(service_options({"delay": max(countdown, 0)}).fields())
             request._headers["eta"] = _time_in(countdown)
@@ -209,8 +219,10 @@ class Task(RunningTask, Generic[T]):
         request = Request(self.name, None, 0, *arguments_of(args, kwargs))
         encoded = self._encode(app, request, {})
         request._headers = {**encoded.headers, "periodic_task_name": periodic_name}
+        if isinstance(encoded.options.get("expires"), (datetime.datetime, str)):
+            raise TypeError(f"the periodic task {periodic_name!r} needs its option expires as a number of seconds")
         payload = self._payload(request, encoded.options["serializer"])
-        return encoded.registration, {**encoded.fields, "payload": text(payload)}
+        return encoded.registration, {**encoded.fields, **_expiry(encoded.options), "payload": text(payload)}
 
     def _encode(self, app: App, request: Request, given: Mapping[str, Any]) -> _Encoded:
         """Merges the options. The call's override the task's, which override the routes and then the settings."""
@@ -234,6 +246,8 @@ class Task(RunningTask, Generic[T]):
             del settings["queue"]
         registration = json.dumps({"app": app.name, "name": self.name, **settings})
         fields = {**service.fields(), **options.get("_group", {})}
+        if options.get("ignore_result"):
+            fields["ignore_result"] = True
         encoded = self._encoded = _Encoded(app, options, registration, fields, self._headers(options, service.queue))
         return encoded
 
@@ -276,6 +290,13 @@ class Task(RunningTask, Generic[T]):
 def _ancestors() -> dict[str, Any]:
     attempt = current()
     return {"parent_id": attempt.request.id, "root_id": attempt.request.root_id} if attempt else {}
+
+
+def _expiry(options: Mapping[str, Any]) -> dict[str, float]:
+    expires = options.get("expires")
+    if isinstance(expires, (datetime.datetime, str)):
+        return {"expires_s": max(seconds_until("expires", expires), 0)}
+    return {"expires_s": max(seconds_of(expires), 0)} if expires else {}  # As in Celery, zero is no limit.
 
 
 def _time_in(seconds: float) -> str:
