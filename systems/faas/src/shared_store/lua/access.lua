@@ -168,7 +168,8 @@ local function flush_strings()
   call_in_parts('DEL', 1, deleted, deleted_count)
 end
 
--- Returns the strings at `kind .. id` for all `ids`, as they were before this run, with `false` for a missing key.
+-- Returns the strings at `kind .. id` for all `ids`, with `false` for a missing key. It does not see the deletions of this
+-- run, but sees its writes: a task can be claimed in the same run in which a retry has replaced its payload.
 local function get_all(kind, ids)
   local values = {}
   for first = 1, #ids, ARGUMENTS_MAX do
@@ -177,7 +178,8 @@ local function get_all(kind, ids)
       keys[index - first + 1] = prefix .. kind .. ids[index]
     end
     for index, value in ipairs(call_on_keys('MGET', 1, keys, 1, #keys)) do
-      values[first + index - 1] = value and #value == PART_BYTES and get_string(kind, ids[first + index - 1]) or value
+      local needs_more = new_strings[keys[index]] or (value and #value == PART_BYTES)
+      values[first + index - 1] = needs_more and get_string(kind, ids[first + index - 1]) or value
     end
   end
   return values
