@@ -63,6 +63,10 @@ with Pool({options}) as pool:
 """
 
 
+def is_refused_for(module, outcome):
+    return f"module {module} " in outcome and "differs from the client's" in outcome
+
+
 class Copies(contextlib.ExitStack):
     """The client's and the worker's copy of the project."""
 
@@ -102,8 +106,7 @@ def test_an_indirect_import_that_differs_never_runs_silently(copies, side, optio
     edit(getattr(copies, side) / "plugin.py")
     copies.serve()
     assert copies.call("copyable", options=options) == f"{2 if side == 'client' else 1} by value"
-    rate = 1 if side == "client" else 2
-    assert copies.call("uncopyable", options=options) == f"{rate}, differs: rates"
+    assert is_refused_for("rates", copies.call("uncopyable", options=options))
     assert copies.call("copyable", options=options, is_outside=True).endswith(", differs: rates")
     assert copies.call("mixes", options=options).endswith("True), differs: rates")
 
@@ -130,11 +133,11 @@ warned = [(future.result(), "classes of store.parts.kinds" in future.output) for
 def test_old_and_new_clients_share_a_worker_during_a_deployment(copies, options):
     copies.serve()
     edit(copies.client / "rates.py")
-    assert copies.call("uncopyable", options=options) == "1, differs: rates"
+    assert is_refused_for("rates", copies.call("uncopyable", options=options))
     edit(copies.worker / "rates.py")
     assert copies.call("uncopyable", options=options) == "2"
     edit(copies.client / "rates.py", FILES["rates.py"])
-    assert copies.call("uncopyable", options=options) == "2, differs: rates"
+    assert is_refused_for("rates", copies.call("uncopyable", options=options))
 
 
 def test_a_task_cannot_hide_that_a_late_import_differs(copies):
@@ -168,7 +171,7 @@ def test_a_preloaded_module_counts_as_it_was_imported(copies):
     assert copies.call("copyable") == "1 by name"
     edit(copies.client / "rates.py")
     assert copies.call("copyable") == "2 by value"
-    assert copies.call("uncopyable") == "1, differs: rates"
+    assert is_refused_for("rates", copies.call("uncopyable"))
     edit(copies.client / "rates.py", FILES["rates.py"])
     assert copies.call("copyable") == "1 by name"
 
@@ -212,7 +215,7 @@ __import__("time").sleep(ringwise.manifest.EDIT_CHECK_SECONDS_MAX)
 """
     assert copies.call("copyable", then=replace).startswith("new by")
     edit(copies.client / "store/tasks.py", FILES["store/tasks.py"])
-    assert copies.call("uncopyable", then=replace) == "1, differs: store.tasks"
+    assert is_refused_for("store.tasks", copies.call("uncopyable", then=replace))
 
 
 def test_a_program_can_insist_on_copies(copies):

@@ -90,13 +90,18 @@ def write(*names):
 
 
 @pytest.mark.parametrize(("initializer", "stem"), [(None, "plot"), (os.getpid, "table")])
-def test_discarded_files_are_reported(url, caplog, initializer, stem):
+def test_a_task_whose_files_are_discarded_fails(url, initializer, stem):
     with Client(url, initializer=initializer) as client:
         calls = [f"{stem}-1.txt"], [f"{stem}-2.txt"], [f"{stem}s/a"], [".cache/fonts"], []
         futures = [client.submit(by_value(write), *names) for names in calls]
-    listed = [future.output.partition("discarded (")[2].partition(")")[0] for future in futures]
+    listed = [str(future.exception()).partition("discarded (")[2].partition(")")[0] for future in futures]
     assert listed == [f"'{stem}-1.txt'", f"'{stem}-2.txt'", f"'{stem}s'", "", ""]
-    assert caplog.text.count("--mount") == 2
+    assert [future.exception() is None for future in futures] == [False, False, False, True, True]
+
+
+def test_the_files_of_an_initializer_fail_no_task(url):
+    with Client(url, initializer=by_value(write), initargs=["model.bin"]) as client:
+        assert client.submit(os.path.exists, "model.bin").result() is True
 
 
 def test_errors_name_the_setting_that_helps(url):

@@ -9,7 +9,7 @@ import types
 
 import pytest
 import ringwise
-from ringwise import mapping, pool_errors, tasks, tracking
+from ringwise import mapping, pool_errors, tasks
 
 
 def wait_for(path):
@@ -162,39 +162,28 @@ def test_cancel_futures_cancels_accepted_tasks_in_the_service(client, gate):
     delayed = client.function(abs, delay=3600).submit(1)
     client.flush()
     assert not delayed.running()
-    client.shutdown(wait=False, cancel_futures=True, cancel_running=False)
+    client.shutdown(wait=False, cancel_futures=True)
     assert delayed.cancelled() and not running.done()
     eventually(lambda: client.service()["tasks"]["queued"] == 0)
     gate.close()
     assert running.result(60) == "ended"
 
 
-@pytest.mark.parametrize("options", [{}, {"cancel_running": True}])
-def test_cancel_futures_cancels_calls_that_outlast_the_grace_period(client, gate, monkeypatch, caplog, options):
-    is_at_once = "cancel_running" in options
-    monkeypatch.setattr(tracking, "GRACE_SECONDS", 3600 if is_at_once else 0.1)
+def test_cancel_all_also_stops_running_calls(client, gate):
     running = client.submit(wait_for, gate.name)
     eventually(running.running)
-    client.shutdown(cancel_futures=True, **options)
+    client.cancel_all()
     assert running.cancelled()
-    assert caplog.text.count("cancel_running=False") == (not is_at_once)
     eventually(lambda: client.service()["tasks"]["running"] == 0)
 
 
-def test_cancel_futures_without_waiting_spares_running_calls(client, gate, monkeypatch):
-    monkeypatch.setattr(tracking, "GRACE_SECONDS", 0)
+def test_cancel_futures_without_waiting_spares_running_calls(client, gate):
     running = client.submit(wait_for, gate.name)
     eventually(running.running)
     client.shutdown(wait=False, cancel_futures=True)
     assert not concurrent.futures.wait([running], 0.1).done
     gate.close()
     assert running.result(60) == "ended"
-
-
-def test_a_future_can_follow_the_cancellation_by_another_client(client):
-    future = ringwise.Client(client.url, follow_cancellations=True).function(abs, delay=3600).submit(1)
-    assert client.future(future.task_id).cancel()
-    eventually(future.cancelled)
 
 
 class Unloadable:
@@ -260,10 +249,9 @@ def test_shutdown_waits_for_callbacks_and_refuses_calls(executor, gate):
         "client.shutdown(wait=False); check = lambda: print(future.result(0))",
     ],
 )
-def test_wait_at_exit_waits_if_there_is_a_callback_or_shutdown_was_called(service, run_script, text):
+def test_the_exit_waits_if_there_is_a_callback_or_shutdown_was_called(service, run_script, text):
     program = f"""
         import atexit
-        client = ringwise.Client(client.url, wait_at_exit=True)
         check = lambda: None
         # Exit handlers run in reverse order.
         atexit.unregister(ringwise.client._at_exit)

@@ -181,9 +181,8 @@ def test_futures_and_maps_outlast_a_long_outage(proxy, monkeypatch):
     assert list(results) == [2, 3]
 
 
-@pytest.mark.parametrize("outlasts", [False, True])
-def test_futures_fail_if_nothing_responds_unless_they_outlast_outages(proxy, monkeypatch, outlasts):
-    client = ringwise.Client(proxy.url, outlast_outages=outlasts)
+def test_futures_outlast_an_outage_in_which_nothing_responds(proxy, monkeypatch):
+    client = ringwise.Client(proxy.url)
     client.submit(abs, 0).result(60)
     monkeypatch.setattr(connection, "AWAY_SECONDS_MAX", 0)
     monkeypatch.setattr(connection, "PAUSE_SECONDS_MAX", 0.02)
@@ -195,10 +194,9 @@ def test_futures_fail_if_nothing_responds_unless_they_outlast_outages(proxy, mon
     for future in futures:
         with pytest.raises(ringwise.NoServiceError):
             future.result()
-    assert [future.done() for future in futures] == [not outlasts] * 2
+    assert not any(future.done() for future in futures)
     proxy.fault = lambda *_: None
-    if outlasts:
-        assert [future.result(60) for future in futures] == [1, 2]
+    assert [future.result(60) for future in futures] == [1, 2]
 
 
 def test_an_id_can_be_looked_up_as_soon_as_the_program_has_it(proxy, service):
@@ -235,8 +233,10 @@ def test_a_future_of_another_client_can_be_passed_on_before_its_call_has_arrived
 
 @pytest.mark.parametrize("fault", [503, "hang"])
 def test_every_wait_honours_its_timeout(proxy, fault, monkeypatch):
-    client = ringwise.Client(proxy.url, lazy_results=True)
-    large = client.submit(bytes, 2_000_000)
+    client = ringwise.Client(proxy.url)
+    submitted = client.submit(bytes, 2_000_000)
+    submitted.result(60)
+    large = client.future(submitted.task_id)
     assert large.exception(60) is None
     client.map(abs, [1], name="timed")
     group = client.group("timed")

@@ -47,15 +47,14 @@ def test_a_future_that_is_passed_on_and_awaited_needs_no_service(start):
     assert len(large.result(0)) == length.result(0)
 
 
-@pytest.mark.parametrize("is_lazy", [False, True])
-def test_the_results_of_a_with_block_are_readable_without_the_service(start, is_lazy):
+def test_the_results_of_a_with_block_are_readable_without_the_service(start):
     service = start()
-    with ringwise.Client(service.url, lazy_results=is_lazy) as client:
+    with ringwise.Client(service.url) as client:
         futures, mapped = [client.submit(bytes, size) for size in SIZES], client.map(bytes, SIZES)
         named = client.map(bytes, SIZES, name="large")
     service.stop("kill")
     assert [len(future.result(0)) for future in futures] == list(map(len, mapped)) == SIZES
-    assert is_lazy or list(map(len, named)) == SIZES
+    assert list(map(len, named)) == SIZES
 
 
 def test_the_results_of_a_with_block_may_exceed_the_store(start):
@@ -79,9 +78,3 @@ def test_a_result_that_is_only_passed_on_is_downloaded_only_if_it_is_read(client
     client.shutdown()
     assert sum(transferred) < 100_000
     assert large.result() == unit * 2_000_000 and large.result() is large.result()
-
-
-def test_a_lazy_result_is_downloaded_only_when_it_is_read(service, transferred):
-    large = ringwise.Client(service.url, lazy_results=True).submit(bytes, 2_000_000)
-    assert large.exception(60) is None and sum(transferred) < 100_000
-    assert large.result(60) == bytes(2_000_000)

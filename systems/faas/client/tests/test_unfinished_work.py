@@ -16,7 +16,6 @@ SMALL_LIMITS = """
         import atexit, logging, os, sys
         logging.basicConfig(stream=sys.stdout)
         ringwise.mapping.AHEAD_MAX, ringwise.mapping.UNSIZED_AHEAD_MAX = 10, 4
-        ringwise.exiting.NO_WORKER_SECONDS_MAX = ringwise.exiting.UNOBSERVED_SECONDS_MAX = 0
 """
 
 
@@ -125,13 +124,6 @@ def test_a_map_keeps_no_result_alive(client):
         ("results = client.map(abs, range(300)); client.flush(); os._exit(0)", 300),
         ("os.wait() if os.fork() else os._exit(not (kept := client.map(abs, range(300))))", 300),
         ("os.wait() if os.fork() else os._exit(not (kept := client.map(abs, iter(range(50)))))", 50),
-        (
-            (
-                "ringwise.mapping.UNREAD_TASKS_MAX = 20; "
-                "ringwise.Client(client.url, wait_at_exit=True).map(abs, iter(range(300)))"
-            ),
-            300,
-        ),
         ("os.wait() if os.fork() else os._exit(not client.map(abs, iter(range(300))))", 300),
     ],
 )
@@ -196,17 +188,12 @@ def test_an_unread_map_waits_for_a_lost_service_only_once(start, run_script):
     assert "a map failed after 14 tasks" in run_script(service.url, program, status=120)
 
 
-@pytest.mark.parametrize("option", ["delay=3600", "queue='nobody'"])
-def test_the_exit_runs_callbacks_and_reports_those_that_are_far_off(start, run_script, option):
+def test_the_exit_runs_the_callbacks_of_tasks_that_start_later(start, run_script):
     program = f"""{SMALL_LIMITS}
-        client.submit(abs, 0).result()
-        held_up = client.function(abs, {option}).submit(1)
-        for future in (client.submit(abs, held_up), client.function(abs, delay=1).submit(-7)):
-            future.add_done_callback(lambda future: print(future.result()))
-        client.shutdown(wait=False)
+        delayed = client.function(abs, delay=1).submit(-7)
+        client.submit(abs, delayed).add_done_callback(lambda future: print(future.result()))
     """
-    result, warning = run_script(start().url, program).splitlines()
-    assert result == "7" and "callbacks of 1 tasks" in warning
+    assert run_script(start().url, program) == "7\n"
 
 
 def test_a_later_exit_handler_can_submit_calls(client, run_script):

@@ -1,4 +1,4 @@
-"""Warns about the files that a task leaves in the slot's directory, which nobody can fetch."""
+"""Finds the files that a task leaves in the slot's directory, which nobody can fetch."""
 
 from __future__ import annotations
 
@@ -6,14 +6,13 @@ import os
 import re
 
 from .data import OUT
-from .project import WARNING
 from .resources import Resources
 
 # Caches in the home directory, the names that `tempfile` generates, and SQLite's journals are not results.
 SCRATCH = re.compile(r"(\.|tmp[a-z0-9_]{8}|pymp-|joblib_|__pycache__|.*-(wal|shm|journal)$)")
-NAMES_MAX = 5  # A warning lists at most this many names.
+NAMES_MAX = 5  # An error lists at most this many names.
 REPORTED_MAX = 1000  # Once a process keeps more entries than this, it stops listing its directory after each task.
-ADVICE = "return their contents, or write to an absolute path in a directory that the worker shares (--mount)"
+ADVICE = "return their contents, write to an absolute path that the worker shares (--mount), or delete them"
 
 
 def has_files(path: str) -> bool:
@@ -25,15 +24,15 @@ class DiscardedFiles:
         self.place = place
         self.reported = {OUT}  # A process with an initializer keeps its files, and reports each only once.
 
-    def take_warning(self, resources: Resources) -> bytes:
-        """Returns a line for the task's output, or b""."""
+    def take_problem(self, resources: Resources) -> str:
+        """Returns an error message that names the new files, or ""."""
         try:
             # `State` sets the directory's modification time to zero, and a new entry changes it.
             if len(self.reported) > REPORTED_MAX or not os.stat(self.place).st_mtime_ns:
-                return b""
+                return ""
             entries = set(os.listdir(self.place)) - self.reported
         except OSError:
-            return b""
+            return ""
         if not resources.is_private:
             entries -= resources.files  # Imports have created these, and later tasks still find them.
         scratch = set(filter(SCRATCH.match, entries))
@@ -41,6 +40,6 @@ class DiscardedFiles:
         if resources.is_private:
             self.reported.update(scratch, names)
         if not names:
-            return b""
+            return ""
         listed = ", ".join(map(repr, names[:NAMES_MAX])) + ", ..." * (len(names) > NAMES_MAX)
-        return f"{WARNING}the files in the task's temporary directory are discarded ({listed}): {ADVICE}\n".encode()
+        return f"the function left files in its temporary directory, which are discarded ({listed}): {ADVICE}"

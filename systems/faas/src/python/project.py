@@ -2,8 +2,8 @@
 
 A function comes with a manifest, which has the hash of each module of the client's project. Its pickle and those of
 its arguments may have one form by name and one by value. If the worker's code differs, copies are preferred. A task
-that needs the worker's modules runs with a warning, because a deployment must not fail the queued tasks. Hashes do not
-show which side is newer.
+that cannot be copied then fails. A task that needs modules which its process has set up runs with a warning. Hashes do
+not show which side is newer.
 """
 
 from __future__ import annotations
@@ -267,8 +267,10 @@ class Project:
         used = f"{named} {copied}"
         # A copy that imports a module which the process already has in another version would mix the two versions.
         would_mix = not self.differing.isdisjoint(needed.split()) and not any(map(self.copied.get, classes.split()))
-        is_strict = not (uncopyable or self.is_initializing or would_mix or self.shares_state(copied, classes))
+        is_strict = bool(uncopyable) or not (self.is_initializing or would_mix or self.shares_state(copied, classes))
         reason = self.why_hidden or self.why_not_by_name(used, imported, needed, True)
+        if uncopyable and self.differing:
+            reason = f"the worker's module {min(self.differing)} differs from the client's"
         if is_strict or not reason:
             reason = reason or self.try_import(used, values, is_strict)
         elif not (reason := self.why_not_by_name(used, imported, needed, False)):
@@ -278,7 +280,7 @@ class Project:
             self.check_copies()
             # The client's variables belong to another version of the code.
             reason = self.try_import(used, None, False)
-            if not reason and not uncopyable:
+            if not reason:
                 try:
                     by_name = [by_name()].pop
                 except AttributeError as error:

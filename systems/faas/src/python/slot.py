@@ -241,10 +241,8 @@ class Slot:
             self.application.end_task()
         else:
             self.state.libraries.restore()
-        if warning := self.discarded.take_warning(self.state.resources):
-            self.output.flush()
-            with contextlib.suppress(OSError):  # The task may have filled the file.
-                os.write(self.output.file.fd, warning)
+        if (problem := self.discarded.take_problem(self.state.resources)) and ended.outcome == COMPLETED:
+            ended = failure(RESULT, problem)
         size = self.output.flush()
         if size:
             # `take` omits the middle of a long output, so first send the output to any reader that follows it live.
@@ -351,6 +349,7 @@ class Slot:
                 PROJECT.is_initializing = False
                 application.globals.run(function, args, application.run)
             VARIABLES.end_initializer()
+            self.discarded.take_problem(self.state.resources)  # The process keeps the initializer's files.
         except BaseException as error:
             self.retires = True
             broken = initializer.broken(self.with_limit(message_of(error), error))

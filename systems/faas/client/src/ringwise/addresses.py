@@ -53,8 +53,6 @@ class Service:
             raise ValueError(f"{url!r} has no service URL such as http://127.0.0.1:8000")
         self.current = self.addresses[0]
         self.url = ",".join(address.url for address in self.addresses)
-        # Whether background requests are retried for as long as it takes, even if no address responds at all.
-        self.outlasts_outages = False
         self.retried_at: dict[str, float] = {}
         self.headers = {"Content-Type": "application/json", "User-Agent": f"ringwise/{__version__}"}
         if token:

@@ -60,13 +60,7 @@ class Client(concurrent.futures.Executor, Tracker):
     verify instead of the URL's host. Each of these arguments defaults to an environment variable, such as
     RINGWISE_TLS_CA for `tls_ca`. An unusable file raises TlsError.
 
-    With `lazy_results`, a result above 256 KiB stays in the service until the program reads it or calls `shutdown`.
-    With `outlast_outages`, futures stay pending instead of failing when the service has not responded for a minute.
-    With `early_ids`, a future has its `task_id` before the service has the task.
-    With `follow_cancellations`, a future is cancelled instead of failing when another client cancels its task.
-
-    The program's exit waits for futures with callbacks unless their tasks cannot start soon, and briefly for all futures
-    after `shutdown`. With `wait_at_exit=True`, both waits are unlimited. With `False`, it waits for no future.
+    The program's exit waits for futures with callbacks, and for all futures after `shutdown`.
 
     `initializer(*initargs)` runs once in each worker process before the process loads a function of this client. If it
     raises an exception, the unfinished futures and all later calls raise BrokenProcessPool.
@@ -81,11 +75,6 @@ class Client(concurrent.futures.Executor, Tracker):
         tls_client_cert: str | os.PathLike[str] | None = None,
         tls_client_key: str | os.PathLike[str] | None = None,
         tls_server_name: str | None = None,
-        lazy_results: bool = False,
-        outlast_outages: bool = False,
-        wait_at_exit: bool | None = None,
-        early_ids: bool = False,
-        follow_cancellations: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[Any] = (),
     ) -> None:
@@ -94,12 +83,6 @@ class Client(concurrent.futures.Executor, Tracker):
         url, token = url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN")
         self._service = nested.RelayedService() if self._is_relayed else Service(url, token, tls)
         self.url = self._service.url
-        self._has_lazy_results = lazy_results
-        self._has_early_ids = early_ids
-        self._follows_cancellations = follow_cancellations
-        # The waits of a task are bounded by its timeout, and the task must survive a restart of the service.
-        self._service.outlasts_outages = outlast_outages or self._is_relayed
-        self._waits_at_exit = self._is_relayed or wait_at_exit
         self._initializer = Initializer(initializer, initargs, self._is_relayed)
         self._start()
 
@@ -199,7 +182,6 @@ class Client(concurrent.futures.Executor, Tracker):
             fields = member_fields(name, len(items), chunksize, options.fields())
             with deadline(requests_until):
                 group.forget()
-        is_mapped = name is None or not self._has_lazy_results
 
         def pickle(args: tuple[Any, ...]) -> PickledCall:
             if until is None:
@@ -212,9 +194,9 @@ class Client(concurrent.futures.Executor, Tracker):
                 if not self._submissions.wait_for_room(until):
                     raise Late()
                 if not call.inputs:  # Only an input can cause a request in this thread.
-                    return self._submit(prepared, next(fields), call, is_mapped)
+                    return self._submit(prepared, next(fields), call, is_mapped=True)
                 with late_after(requests_until):
-                    return self._submit(prepared, next(fields), call, is_mapped)
+                    return self._submit(prepared, next(fields), call, is_mapped=True)
             except KeyboardInterrupt:
                 self._on_interrupt()
                 raise
@@ -269,22 +251,17 @@ class Client(concurrent.futures.Executor, Tracker):
         with contextlib.closing(Connection(self._service)) as connection:
             return [group["name"] for group in inspection.get(connection, "/groups")["groups"]]
 
-    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False, cancel_running: bool | None = None) -> None:
-        """Stops accepting new calls. With `cancel_futures`, also cancels the unfinished tasks.
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """Stops accepting new calls. With `cancel_futures`, also cancels the tasks that have not started.
 
-        Running tasks continue, but `wait` cancels them with a warning after 10 seconds. `cancel_running=True` cancels
-        them at once, and `cancel_running=False` always lets them finish, as a process pool does.
+        Running tasks finish, as in a process pool. To stop them too, call `cancel_all` first.
         With `wait`, this method blocks until all futures are done and their callbacks have run. If the service is
         unavailable for a minute during that wait, the unfinished futures fail with NoServiceError.
         """
         self._is_shut = True
         try:
-            if cancel_futures and cancel_running:
-                self.cancel_all()
-            elif cancel_futures:
+            if cancel_futures:
                 self._cancel_pending()
-                if wait and cancel_running is None:
-                    self._cancel_after_grace()
             failure = self._maps.submit_rest()
             if wait:
                 self._wait_for(self._awaited_at_exit())

@@ -100,8 +100,7 @@ class Connection:
     """One connection, for one thread at a time.
 
     If `outage` is given, requests are retried for as long as `is_wanted()` returns true. A long outage is then recorded
-    in `outage` instead of raising an error. If the service does not respond at all, that applies only with
-    `Service.outlasts_outages`.
+    in `outage` instead of raising an error.
     """
 
     def __init__(self, service: Service, outage: Outage | None = None) -> None:
@@ -165,13 +164,12 @@ class Connection:
                 self.close()
                 _seconds_left()  # An attempt that the deadline cut short is no reason to fail over.
                 failure, is_final = self._no_service(error), not reconnects
-                may_outlast = self.service.outlasts_outages
                 timeouts += isinstance(error, socket.timeout)
             else:
                 if status in UNAVAILABLE:
                     why = f"status {status}: {sentence(status, answer)}"
                     failure = NoServiceError(f"the faas service at {self.address.url} is unavailable ({why})")
-                    is_final, may_outlast = False, True
+                    is_final = False
                 else:
                     self._on_response(status, answer)
                     if status != 429 or time.monotonic() - began_at >= room_max:
@@ -186,7 +184,7 @@ class Connection:
                 if failures % addresses:
                     continue
                 if is_final or time.monotonic() >= give_up_at:
-                    if outage is None or not may_outlast:
+                    if outage is None:
                         raise failure
                     outage.record(failure)
             sleep(pause)

@@ -30,8 +30,6 @@ else:  # Before Python 3.9 `Future` was not generic.
 class Owner:
     """The interface that a future needs from its client."""
 
-    _has_lazy_results = _has_early_ids = _follows_cancellations = False
-
     def cancel_task(self, future: TaskFuture[Any]) -> None:
         """Cancels the future's task, whether it is queued or running."""
         raise NotImplementedError
@@ -151,10 +149,7 @@ class TaskFuture(_Future[T]):
 
         It is None if the call was refused, or cancelled before it was sent. It is also None while the service has kept
         the client's submissions waiting for 10 seconds or more; `Client.flush` waits longer.
-        With `Client(early_ids=True)`, the ID is available without waiting, before the service has the task.
         """
-        if self._owner._has_early_ids and self._id:
-            return self._id
         if self._accepted_id is None:
             self._owner._wait_for_id(self)
         return self._accepted_id
@@ -259,8 +254,6 @@ class TaskFuture(_Future[T]):
         """Whether a large result should be downloaded as soon as it is ready."""
         if self._is_mapped:
             return True
-        if self._owner._has_lazy_results:
-            return self._has_callbacks and not self._is_input
         return self._has_callbacks or self._is_awaited() or not (self._is_input or self._is_detached)
 
     def _detach(self) -> None:

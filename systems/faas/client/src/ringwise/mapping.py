@@ -27,7 +27,7 @@ AHEAD_MAX, UNSIZED_AHEAD_MAX = 100_000, 4096
 # Beyond those tasks, `map` reads this many times `UNSIZED_AHEAD_MAX` items into its backlog before it returns.
 BACKLOG_FACTOR = 64
 # An unread map over an iterable without a length may be endless. After the first number of tasks, it waits for the
-# workers to keep up, which bounds its memory. After the second, it fails, unless the client has `wait_at_exit=True`.
+# workers to keep up, which bounds its memory. After the second, it fails, unless it is part of a task.
 UNPACED_TASKS_MAX, UNREAD_TASKS_MAX = 200_000, 1_000_000
 
 
@@ -181,7 +181,7 @@ class Calls:
             if self.submitted > tasks_max:
                 raise RuntimeError(
                     f"an unread map still had items after {self.submitted} tasks: pass buffersize to map if they are "
-                    "endless, or use Client(wait_at_exit=True) to run them all"
+                    "endless, or read its results to run them all"
                 )
             if not is_finite and self.submitted > UNPACED_TASKS_MAX and self.futures:
                 with contextlib.suppress(concurrent.futures.CancelledError):

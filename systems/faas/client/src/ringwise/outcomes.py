@@ -21,7 +21,7 @@ ENDED = {"COMPLETED", "COMPLETE", "FAILED", "UNKNOWN"}
 # A poll reports a result above this size without its value, because the program may never read it. That is the case if
 # the future has become the input of another task since the poll began.
 INLINE_BYTES_MAX = 256 << 10
-# A worker ends a task's output with such lines if its code differs from the client's, or if it discards files.
+# A worker ends a task's output with such lines if its code differs from the client's.
 WARNING = "faas: warning: "
 WARNINGS_MAX = 64  # This many warnings are remembered, so that each is logged only once.
 
@@ -77,7 +77,7 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
     if report["status"] == "UNKNOWN":
         return fail(future, forgotten(future._id, report.get("error")))
     # If another client cancels a task, the submitter's future fails, because its program expects an outcome.
-    is_expected = future._is_detached or future._is_withdrawn or future._owner._follows_cancellations
+    is_expected = future._is_detached or future._is_withdrawn
     if is_expected and report.get("error") == CANCELLED and not report.get("traceback"):
         future.output = report.get("output") or ""
         future.cancel()

@@ -5,13 +5,14 @@ from __future__ import annotations
 import functools
 import io
 import operator
+import sys
 import types
 import typing
 import weakref
 from enum import Enum, EnumMeta
 from typing import Any
 
-from . import generators, nested
+from . import generators, lazy, nested
 from .futures import Owner
 from .modules import cloudpickle, is_installed
 
@@ -62,8 +63,17 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
             return make, tuple(value.co_filename if part == "<dynamic-code>" else part for part in parts)
         if kind is functools.cached_property:  # Before Python 3.12, it holds a lock that cannot be pickled.
             return kind, (value.func,), {"attrname": value.attrname}
-        self.ordinary[id(kind)] = kind
+        if kind is lazy.ALIAS and not is_installed(value.__module__):
+            return lazy.reduce_alias(value)
+        if kind is typing.ForwardRef and sys.version_info >= (3, 14):
+            return lazy.reduce_forward_reference(value)
+        if kind is not lazy.ALIAS:
+            self.ordinary[id(kind)] = kind
         return NotImplemented
+
+    def _dynamic_function_reduce(self, function: types.FunctionType) -> Any:
+        """Overrides how cloudpickle reduces a function by value."""
+        return super()._dynamic_function_reduce(lazy.evaluated(function))
 
     def reduce(self, value: Any) -> Any:
         """Reduces a class, function or module by value, unless it is installed."""
@@ -88,6 +98,8 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
             self.variables += [(value.__globals__, name) for name in reduced[2][1]["__globals__"]]
         if isinstance(value, type) and reduced is not NotImplemented:
             SENT_CLASSES.add(value)
+            if len(reduced) > 2 and (annotations := lazy.annotations_of(value)) is not None:
+                reduced[2][0]["__annotations__"] = annotations
             if issubclass(value, BaseException) and reduced[1][0] is kind:
                 # `retry_on` identifies a class by its qualified name, which cloudpickle omits.
                 reduced[1][3]["__qualname__"] = value.__qualname__

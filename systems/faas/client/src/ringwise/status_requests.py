@@ -38,11 +38,6 @@ class States:
         """Whether the task has left the queue. A future counts as running from then until its result arrives."""
         return bool(self.status(str(future._id)).get("status", "QUEUED") != "QUEUED")
 
-    def status(self, task_id: str) -> dict[str, Any]:
-        """Returns the task's status, which is empty if the service does not answer."""
-        with self.lock:
-            return self._get(self.connection, f"/status/{task_id}")
-
     def output(self, future: TaskFuture[Any]) -> str:
         """Returns what the task has printed so far, or an empty string if the service does not answer."""
         with contextlib.closing(Connection(self.service)) as connection:  # The client may have been shut down.

@@ -1,8 +1,8 @@
 """Task IDs that the client chooses, so that `submit` needs no round trip and a resent call cannot run twice.
 
-A client may ask for a task before its call has reached the service: the task's future may belong to another client, and
-a client with `early_ids` reveals IDs before it sends them. The last 32 bits of an ID therefore hold its creation
-time. If the service does not know a recent ID, the client waits for the call. Of the remaining bits, 90 are random.
+A client may ask for a task before its call has reached the service: the task's future may belong to another client. The
+last 32 bits of an ID therefore hold its creation time. If the service does not know a recent ID, the client waits for
+the call. Of the remaining bits, 90 are random.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 from . import inspection, notebook
@@ -17,7 +17,6 @@ from .background import RECHECK_SECONDS, current_queue
 from .calls import Call
 from .connection import LOG, Connection
 from .errors import NoServiceError, RemoteError, ServiceError
-from .exiting import ExitPolicy
 from .futures import Owner, TaskFuture
 from .mapping import Calls
 from .open_maps import OpenMaps
@@ -29,16 +28,13 @@ from .tasks import SENDS_MAX, Cancellations, Results, Submissions
 CANCEL_FLUSH_SECONDS_MAX = 3.0
 # The same for `cancel()` of the client's last pending future, which is looked for among at most this many futures.
 LAST_CANCEL_SECONDS_MAX, LAST_CHECKED_MAX = 0.5, 16
-# How long `shutdown(cancel_futures=True)` waits for running tasks before it cancels them too. Programs of two releases
-# rely on that call to stop tasks that never end.
-GRACE_SECONDS = 10.0
 
 
 class Tracker(Owner):
     """The part of `Client` that owns the futures and the background queues."""
 
     _service: Service
-    _waits_at_exit: bool | None
+    _is_relayed = False
     # True once the exit handler has run. Other exit handlers can still submit calls, and must then wait for them.
     _has_exited = False
 
@@ -52,7 +48,7 @@ class Tracker(Owner):
         self._unfinished: dict[TaskFuture[Any], Call | None] = {}
         # The completed calls of `submit` whose large results were left in the service.
         self._deferred: weakref.WeakSet[TaskFuture[Any]] = weakref.WeakSet()
-        self._maps = OpenMaps(is_unlimited=bool(self._waits_at_exit))
+        self._maps = OpenMaps(is_unlimited=self._is_relayed)
         self._is_finishing = False
         self._states = States(self._service)
         self._results = Results(self._service, self._resubmit)
@@ -222,21 +218,7 @@ class Tracker(Owner):
         except ServiceError as error:
             LOG.warning("%d tasks could not be cancelled: %s", len(accepted), error)
 
-    def _cancel_after_grace(self) -> None:
-        """Waits up to `GRACE_SECONDS` for the tasks that `_cancel_pending` has spared, and cancels the rest."""
-        if current_queue() is not None:  # A callback cannot wait.
-            return
-        until = time.monotonic() + GRACE_SECONDS
-        futures = self._own_futures()
-        self._wait_for(futures, lambda future: future.done() or time.monotonic() >= until)
-        if running := [future for future in futures if not future.done()]:
-            advice = "pass cancel_running=False to let them finish"
-            LOG.warning("cancelling %d tasks that still run after shutdown; %s", len(running), advice)
-            self._cancel(running)
-
-    def _wait_for(
-        self, futures: list[TaskFuture[Any]], gives_up: Callable[[TaskFuture[Any]], bool] = lambda _: False
-    ) -> None:
+    def _wait_for(self, futures: list[TaskFuture[Any]]) -> None:
         """Waits until the futures are done and their callbacks have returned. Raises NoServiceError in an outage."""
         began_at = time.monotonic()
         if current_queue() is not None:
@@ -245,7 +227,7 @@ class Tracker(Owner):
         for future in futures:
             # Do not wait for a cancelled future. Its callbacks run in the thread that cancelled it, so the caller may
             # be one of those callbacks.
-            while future in self._unfinished and not future.cancelled() and not gives_up(future):
+            while future in self._unfinished and not future.cancelled():
                 for queue in (self._submissions, self._results):
                     queue.outage.check(began_at)
                 self._help_out()
@@ -278,16 +260,10 @@ class Tracker(Owner):
 
     def _wait_at_exit(self) -> None:
         """Waits for the futures that have a callback, or for all of them after `shutdown`."""
-        gives_up = ExitPolicy(self._states).gives_up if self._waits_at_exit is None else lambda _: False
-        left: set[TaskFuture[Any]] = set()
         # Callbacks may submit further calls.
-        while awaited := [future for future in self._awaited_at_exit() if future not in left]:
-            self._wait_for(awaited, gives_up)
-            left = {future for future in (*left, *awaited) if not future.done()}
+        while awaited := self._awaited_at_exit():
+            self._wait_for(awaited)
             self._maps.finish()
-        if lost := sum(future._has_callbacks for future in left):
-            advice = "the tasks stay queued, and Client(wait_at_exit=True) would wait for them"
-            LOG.warning("exiting without the callbacks of %d tasks that cannot start soon; %s", lost, advice)
 
     def _finish(self) -> None:
         """Sends all pending calls when the program exits, and waits for callbacks."""
@@ -296,8 +272,7 @@ class Tracker(Owner):
         self._is_finishing = True
         try:
             self._maps.finish()
-            if self._waits_at_exit is not False:
-                self._wait_at_exit()
+            self._wait_at_exit()
             self.flush()
         except NoServiceError as error:
             return self._give_up(error)
