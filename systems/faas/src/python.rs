@@ -66,7 +66,7 @@ pub(crate) const CLIENT: &[(&str, &str)] = client! {
     canvas exceptions result signals states
     app_progress app_settings argument_text celery_options next_ids running
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
-    generators groups initializer inner_imports inspection kinds manifest mapping modules names nested notebook open_maps outcomes pickler
+    generators groups initializer inner_imports inspection kinds lazy manifest mapping modules names nested notebook open_maps outcomes pickler
     pickling pool_errors progress registration status_requests task_ids tasks tls tracking unchanged uncopyable variables
 };
 

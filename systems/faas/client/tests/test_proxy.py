@@ -13,7 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 import ringwise
-from ringwise import connection, states, tasks
+from ringwise import connection, status_requests, tasks
 
 FAULTS = [502, 503, 504, "hang"]
 
@@ -83,7 +83,7 @@ def break_down(proxy, fault, monkeypatch):
     for module, name in [
         (connection, "AWAY_SECONDS_MAX"),
         (ringwise.client, "FIRST_CONTACT_SECONDS_MAX"),
-        (states, "STATUS_SECONDS_MAX"),
+        (status_requests, "STATUS_SECONDS_MAX"),
     ]:
         monkeypatch.setattr(module, name, 0.1)
     if fault == "hang":
@@ -98,8 +98,8 @@ def test_the_first_call_raises_if_the_proxy_fails(proxy, fault, monkeypatch):
 
 
 def test_cancelled_futures_ask_a_hanging_service_for_their_output_only_once(proxy, monkeypatch):
-    monkeypatch.setattr(states, "STATUS_SECONDS_MAX", 0.5)
-    monkeypatch.setattr(states, "STATUS_PAUSE_SECONDS", 3600)
+    monkeypatch.setattr(status_requests, "STATUS_SECONDS_MAX", 0.5)
+    monkeypatch.setattr(status_requests, "STATUS_PAUSE_SECONDS", 3600)
     with ringwise.Client(proxy.url) as client:
         futures = [client.function(abs, delay=3600).submit(number) for number in range(3)]
         client.flush()

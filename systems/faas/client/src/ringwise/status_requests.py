@@ -36,7 +36,8 @@ class States:
 
     def is_running(self, future: TaskFuture[Any]) -> bool:
         """Whether the task has left the queue. A future counts as running from then until its result arrives."""
-        return bool(self.status(str(future._id)).get("status", "QUEUED") != "QUEUED")
+        with self.lock:
+            return bool(self._get(self.connection, f"/status/{future._id}").get("status", "QUEUED") != "QUEUED")
 
     def output(self, future: TaskFuture[Any]) -> str:
         """Returns what the task has printed so far, or an empty string if the service does not answer."""
