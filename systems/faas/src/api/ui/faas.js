@@ -97,7 +97,8 @@ async function refresh_groups() {
 }
 
 function describe_sandbox(/** @type {Worker} */ { jails, remarks }) {
-  return `Sandbox restrictions: ${jails.join(", ") || "none"}.${remarks ? ` Unavailable: ${remarks}.` : ""}`;
+  if (jails.length === 0) return `Sandbox restrictions that are unavailable: ${remarks || "all"}.`;
+  return `Sandbox restrictions: ${jails.join(", ")}.${remarks ? ` Limitations: ${remarks}.` : ""}`;
 }
 
 /** Returns the reasons why local workers are not running. */
