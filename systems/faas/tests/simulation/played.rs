@@ -20,6 +20,7 @@ const TOKEN: &str = "the-token-of-the-simulation";
 pub(crate) struct Played {
     pub(crate) simulation: Simulation<Faas>,
     workers: Vec<Worker>,
+    returning: Option<usize>,
     /// The token that clients and workers present, or an empty string.
     token: &'static str,
 }
@@ -55,12 +56,11 @@ impl Played {
             limits,
             log_line,
             log_warning: log_line,
-            is_process_alive: |_| false,
             stopping_workers_timeout,
             ..config(Mode::Push)
         };
         let setup = Setup::new(config).cores(cores).all_logs();
-        Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), token: "" }
+        Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), returning: None, token: "" }
     }
 
     /// Like `new`, for a service that requires a token, as applications do.
@@ -68,7 +68,7 @@ impl Played {
         let access = Access { tokens: Tokens::new(vec![TOKEN.into()]), ..Access::default() };
         let config = Config { limits, access, ..config(Mode::Push) };
         let setup = Setup::new(config).cores(cores).all_logs();
-        Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), token: TOKEN }
+        Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), returning: None, token: TOKEN }
     }
 
     /// Sends a request on a connection of its own.
@@ -202,9 +202,15 @@ impl Played {
         self.simulation.send(self.workers[worker].client, bytes);
     }
 
-    /// Resets a worker's connection.
-    pub(crate) fn lose(&mut self, worker: usize) {
+    /// Resets a worker's connection. The next worker that connects has the same ID.
+    pub(crate) fn disconnect(&mut self, worker: usize) {
         self.simulation.reset(self.workers[worker].client);
+        self.returning = Some(worker);
+    }
+
+    /// Makes the service give a worker up at once, by sending a frame that only a service may send.
+    pub(crate) fn lose(&mut self, worker: usize) {
+        self.simulation.send(self.workers[worker].client, Extension::Environment(Vec::new()).to_bytes());
     }
 
     fn push_worker(&mut self, python: &str, slots: u16, window: u16, labels: &[&str]) -> usize {
@@ -226,7 +232,7 @@ impl Played {
         protocol::write_opening(&mut bytes);
         let registration = Registration {
             version,
-            worker: Uuid(self.workers.len() as u128),
+            worker: Uuid(self.returning.take().unwrap_or(self.workers.len()) as u128),
             mode,
             slots,
             window,

@@ -135,14 +135,16 @@ fn late_worker_resumes_only_the_tasks_that_have_not_started_again() {
 fn broken_connection_costs_no_attempt_unless_the_worker_stays_away() {
     for_seeds(SEEDS, |seed| {
         let (mut played, worker, [first, second]) = running(seed, &Value::Null);
-        played.lose(worker);
-        played.simulation.run_for(SECOND / 10);
+        played.disconnect(worker);
+        played.simulation.run_for(20 * SECOND);
         let worker = played.join(2, &[], &[first, second]);
         played.simulation.run_for(SECOND);
         played.complete(worker, first, b"value");
         assert_completed(&mut played, first);
-        played.lose(worker);
-        played.simulation.run_for(SECOND);
+        played.disconnect(worker);
+        played.simulation.run_for(29 * SECOND);
+        assert_eq!(played.status(second.0)["status"], "RUNNING");
+        played.simulation.run_for(2 * SECOND);
         assert_eq!(played.status(second.0)["status"], "FAILED");
     });
 }

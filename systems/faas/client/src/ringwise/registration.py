@@ -80,9 +80,10 @@ def qualified_name(function: Any) -> str:
         function = function.func
     named = function if hasattr(function, "__qualname__") else type(function)
     module = getattr(named, "__module__", None)
-    if module == "__main__":  # The file's name is the same in a task, and on the other machines that run the script.
-        module = getattr(named, "__globals__", {}).get("__file__", module).rpartition(os.sep)[2]
-    return f"{module}:{named.__qualname__}"[-QUALIFIED_NAME_MAX:]
+    # The name of a script's file is the same in a task, and on the other machines that run the script.
+    if module == "__main__" and (file := getattr(named, "__globals__", {}).get("__file__")):
+        module = os.path.splitext(os.path.basename(file))[0]
+    return f"{module}:{named.__qualname__}"[-QUALIFIED_NAME_MAX:].encode("utf-8", "replace").decode()
 
 
 class Prepared(NamedTuple):

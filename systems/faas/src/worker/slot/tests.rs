@@ -63,7 +63,7 @@ fn task_outcome_depends_on_how_its_slot_ended() {
         let found = format!(
             "{:?}",
             over(slot)
-                .task_end(&task(1), &SlotLimits::default())
+                .task_end(&task(1), &SlotLimits { cpu: Duration::from_secs(300), ..SlotLimits::default() })
                 .expect("the slot should have a task outcome")
         );
         assert!(found.contains(expected), "{kill:?} {exit:?}: {found}");
