@@ -141,7 +141,8 @@ def write_periodic(folder):
 
 def read_application(where, facts):
     with application(where) as (worker, evaluate, _):
-        wrong = [task for state in facts for task in facts[state] if evaluate(f"app.result({task!r}).state") != state]
+        states = {task: state for state in facts for task in facts[state]}
+        wrong = [task for task in states if not evaluate(f"app.result({task!r}).state == {states[task]!r}")]
         with worker("--label", "night"):
             results = facts["COMPLETED"] | facts["QUEUED"]
             return wrong + [task for task in results if evaluate(f"app.result({task!r}).get()") != results[task]]

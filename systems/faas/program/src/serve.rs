@@ -467,6 +467,15 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
     Ok(())
 }
 
+/// Whether this machine has a process with this ID that is not a zombie.
+fn is_process_alive(pid: u32) -> bool {
+    match std::fs::read(format!("/proc/{pid}/stat")) {
+        // The state follows the process's name, which is in parentheses.
+        Ok(stat) => !matches!(stat.rsplit(|byte| *byte == b')').next(), Some([b' ', b'Z' | b'X', ..])),
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -496,14 +505,5 @@ mod tests {
             "mount = '/a:/b'\npythonpath = '/c:/d'\npreload = 'math,json'\nworker-args = '--slot-cpu 1h'";
         assert_eq!(worker_command_line(arrays), expected);
         assert_eq!(worker_command_line(strings), expected);
-    }
-}
-
-/// Whether this machine has a process with this ID that is not a zombie.
-fn is_process_alive(pid: u32) -> bool {
-    match std::fs::read(format!("/proc/{pid}/stat")) {
-        // The state follows the process's name, which is in parentheses.
-        Ok(stat) => !matches!(stat.rsplit(|byte| *byte == b')').next(), Some([b' ', b'Z' | b'X', ..])),
-        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
     }
 }
