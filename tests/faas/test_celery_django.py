@@ -1,4 +1,4 @@
-"""A Django project with Celery's settings and django-celery-results behaves on faas as on Celery."""
+"""A Django project with Celery's settings, django-celery-results and django-celery-beat behaves on faas as on Celery."""
 
 import pytest
 
@@ -19,6 +19,8 @@ EXPECTED = {
     "time limit": ["FAILURE"],
     "waiting": "PENDING",
     "rolled back": False,
+    "zone of a new schedule": "Asia/Tokyo",
+    "periodic": ["tick"],
 }
 
 
@@ -26,5 +28,5 @@ EXPECTED = {
 def test_the_project_changes_only_its_imports(tmp_path, system):
     with Project(tmp_path, "backoffice", system) as project:
         project.run("-m", "django", "migrate", "-v", "0", "--settings", "backoffice.settings")
-        project.start_worker()
+        project.start_worker("--beat")
         assert project.run("-m", "backoffice.scenario") == EXPECTED

@@ -11,6 +11,7 @@ django.setup()
 
 from django.db import transaction
 from django.utils import translation
+from django_celery_beat.models import CrontabSchedule, IntervalSchedule, PeriodicTask
 from django_celery_results.models import TaskResult
 
 from . import tasks
@@ -49,4 +50,11 @@ with transaction.atomic():
     tasks.echo.delay_on_commit("committed")
 until(TaskResult.objects.filter(result='"committed"').exists)
 seen["rolled back"] = TaskResult.objects.filter(result='"rolled back"').exists()
+seen["zone of a new schedule"] = str(CrontabSchedule().timezone)
+interval = IntervalSchedule.objects.create(every=2, period=IntervalSchedule.SECONDS)
+periodic = PeriodicTask.objects.create(name="tick", task=tasks.echo.name, interval=interval, args='["first"]')
+seen["periodic"] = until(TaskResult.objects.filter(result='"first"').values_list("periodic_task_name").first)
+periodic.args = '["edited"]'
+periodic.save()
+until(TaskResult.objects.filter(result='"edited"').exists)
 print(json.dumps(seen))

@@ -6,6 +6,8 @@ CACHES = {"default": {"BACKEND": "backoffice.tasks.CountingCache"}}
 TIME_ZONE = "Asia/Tokyo"
 
 CELERY_BROKER_URL = os.environ["BROKER"]
+CELERY_TIMEZONE = TIME_ZONE
+CELERY_BEAT_SCHEDULER = "django_celery_beat.schedulers:DatabaseScheduler"
 CELERY_RESULT_BACKEND = "django-db"
 CELERY_RESULT_EXTENDED = True
 CELERY_RESULT_EXPIRES = 7 * 24 * 3600

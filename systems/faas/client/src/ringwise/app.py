@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
-from . import app_current, app_task, canvas, task_ids
+from . import app_current, app_django_schedules, app_task, canvas, task_ids
 from .addresses import Service
 from .app_connections import Connections
 from .app_control import Control
@@ -59,7 +59,7 @@ class App:
     GroupResult = GroupResult
     current_task = current_worker_task = current_task
     _defaults: ClassVar[Mapping[str, Any]] = {}
-    _logs_retries_as_errors = True
+    _is_celery = False  # See the class `Celery`.
 
     def __init__(
         self,
@@ -152,6 +152,7 @@ class App:
 
         self.namespace = namespace or self.namespace
         self.conf._set_source(load, self.namespace)
+        app_django_schedules.share_namespace(self.namespace)
         if force or self.finalized:
             self.conf._check_all()
 
@@ -331,7 +332,8 @@ class App:
         return self._results
 
     def _prefers_low_priorities(self) -> bool:
-        return False
+        broker = os.environ.get("CELERY_BROKER_URL") or self.conf.broker_url
+        return self._is_celery and str(broker).startswith(("redis", "sentinel"))
 
     def _is_eager(self) -> bool:
         return is_on(self.conf.task_always_eager, "RINGWISE_TASK_ALWAYS_EAGER")
@@ -380,13 +382,10 @@ class Celery(App):
     """
 
     _defaults: ClassVar[Mapping[str, Any]] = {"task_serializer": "json", "result_serializer": "json"}
-    _logs_retries_as_errors = False
+    _is_celery = True
 
     def __init__(self, main: str | None = None, **options: Any) -> None:
         super().__init__(main or "celery", **options)
-
-    def _prefers_low_priorities(self) -> bool:
-        return str(os.environ.get("CELERY_BROKER_URL") or self.conf.broker_url).startswith(("redis", "sentinel"))
 
 
 def _import_related(package: str, related_name: str | None) -> None:

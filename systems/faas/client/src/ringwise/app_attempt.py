@@ -142,7 +142,7 @@ class Attempt:
             state, self.is_expected = states.REJECTED if isinstance(error, Reject) else states.IGNORED, True
         elif self.retry or task._service_retries(request.retries, error):
             state, info = states.RETRY, ExceptionInfo(error)
-            self.is_expected = bool(self.retry) and not task.app._logs_retries_as_errors
+            self.is_expected = bool(self.retry) and task.app._is_celery
             cause = self.retry.exc if self.retry else error
             _guarded(self._store, state, cause or error, info)
             _guarded(task.on_retry, cause, *call, info)

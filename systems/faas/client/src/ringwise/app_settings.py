@@ -21,6 +21,7 @@ DEFAULT_QUEUE = "celery"
 # The default of the service's --result-ttl, and of Celery's `result_expires`.
 RESULT_TTL = datetime.timedelta(days=1)
 DJANGO_RESULTS = "django-db"
+DJANGO_SCHEDULERS = ("django", *(f"django_celery_beat.schedulers{each}DatabaseScheduler" for each in ":."))
 
 DEFAULTS: Mapping[str, Any] = {
     "beat_schedule": {},
@@ -61,7 +62,7 @@ DEFAULTS: Mapping[str, Any] = {
 # These settings are accepted only with the given values, which describe what `faas` does.
 REFUSED: Mapping[str, tuple[tuple[object, ...], str]] = {
     "beat_scheduler": (
-        (None, "celery.beat:PersistentScheduler", "celery.beat.PersistentScheduler"),
+        (None, "celery.beat:PersistentScheduler", "celery.beat.PersistentScheduler", *DJANGO_SCHEDULERS),
         "use beat_schedule or app.add_periodic_task(), whose schedules the service stores",
     ),
     "security_key": ((None,), "use the service's --auth-file, and TLS"),

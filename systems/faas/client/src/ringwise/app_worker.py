@@ -10,9 +10,10 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any
 
-from . import signals
+from . import app_django_schedules, signals
 from .app_request import worker_name
 from .app_routes import worker_queues
+from .app_settings import DJANGO_SCHEDULERS, django_settings
 from .exceptions import TimeLimitExceeded, WorkerLostError
 from .running import current_task
 
@@ -59,6 +60,12 @@ class Worker:
         signals.worker_init.send(self)
         self._set_up_logging(getattr(logging, log_level))
         signals.celeryd_after_setup.send(self.hostname, instance=self, conf=conf)
+        # Celery's users often choose this scheduler on the command line, so the installed app is enough.
+        is_installed = "django_celery_beat" in getattr(django_settings(), "INSTALLED_APPS", ())
+        if conf.beat_scheduler in DJANGO_SCHEDULERS or (
+            is_installed and self.app._is_celery and not conf.beat_scheduler
+        ):
+            app_django_schedules.start(self.app)
         signals.worker_ready.send(self)
 
     def start_process(self) -> None:
