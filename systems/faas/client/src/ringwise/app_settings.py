@@ -99,6 +99,7 @@ class Settings(MutableMapping[str, Any]):
     _source: Callable[[], object] | None
     _namespace: str
     _loaded: dict[str, Any] | None
+    _version = 0  # Changes whenever a value may have changed.
 
     def __init__(self, defaults: Mapping[str, Any]) -> None:
         own = {name: dict(value) if isinstance(value, dict) else value for name, value in DEFAULTS.items()}
@@ -184,6 +185,7 @@ class Settings(MutableMapping[str, Any]):
         self._clear_attributes()
 
     def _clear_attributes(self) -> None:
+        vars(self).update(_version=self._version + 1)
         for name in [name for name in list(vars(self)) if not name.startswith("_")]:
             vars(self).pop(name, None)
 

@@ -54,7 +54,7 @@ class Call(NamedTuple):
 class _Encoded(NamedTuple):
     """The parts of a call that depend only on its options."""
 
-    app: App
+    sources: tuple[object, ...]
     options: dict[str, Any]
     registration: str
     fields: dict[str, Any]
@@ -71,6 +71,7 @@ class Task(RunningTask, Generic[T]):
     _has_own_base = False
     _is_stand_in = False  # Whether this object has only the name of a task that another program defines.
     _parameters: inspect.Signature | None = None
+    _valid_shape: tuple[object, ...] = ()  # The number of positional arguments and the keywords of the last call.
     _encoded: _Encoded | None = None
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> T:
@@ -227,17 +228,19 @@ class Task(RunningTask, Generic[T]):
     def _encode(self, app: App, request: Request, given: Mapping[str, Any]) -> _Encoded:
         """Merges the options. The call's override the task's, which override the routes and then the settings."""
         app.finalize()
-        conf = app.conf
+        conf, last = app.conf, self._encoded
+        routed = (
+            app_routes.route(conf.task_routes, self, request.args, request.kwargs, given) if conf.task_routes else {}
+        )
+        sources = app, conf._version, self._overrides, routed, given
+        if last and last.sources == sources and "headers" not in last.options:
+            return last
         options = {"queue": conf.task_default_queue, "priority": conf.task_default_priority}
-        if conf.task_routes:
-            options.update(call_options(app_routes.route(conf.task_routes, self, request.args, request.kwargs, given)))
+        options.update(call_options(routed))
         options.update([(name, value) for name in FOR_CALLS if (value := getattr(self, name)) is not None])
         options.update(self._own_options)
         options.update(self._overrides)
-        options.update(call_options(given) if given else ())
-        last = self._encoded
-        if last and last.app is app and last.options == options and "headers" not in options:
-            return last
+        options.update(call_options(given))
         service = service_options(options)
         if service.priority and app._prefers_low_priorities():
             service = service._replace(priority=-service.priority)
@@ -248,7 +251,9 @@ class Task(RunningTask, Generic[T]):
         fields = {**service.fields(), **options.get("_group", {})}
         if options.get("ignore_result"):
             fields["ignore_result"] = True
-        encoded = self._encoded = _Encoded(app, options, registration, fields, self._headers(options, service.queue))
+        encoded = self._encoded = _Encoded(
+            sources, options, registration, fields, self._headers(options, service.queue)
+        )
         return encoded
 
     def _headers(self, options: Mapping[str, Any], queue: str | None) -> dict[str, Any]:
@@ -266,11 +271,13 @@ class Task(RunningTask, Generic[T]):
         return {**options.get("headers", {}), **headers}
 
     def _check_arguments(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
-        if self._parameters is not None and self.typing:
+        shape = len(args), *kwargs
+        if shape != self._valid_shape and self._parameters is not None and self.typing:
             try:
                 self._parameters.bind(*args, **kwargs)
             except TypeError as error:
                 raise TypeError(f"{self.name}(): {error}") from None
+            self._valid_shape = shape
 
     def _read_parameters(self) -> None:
         """Reads the parameters of the outermost wrapper, because a decorator may supply some of the arguments."""
