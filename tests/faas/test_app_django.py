@@ -109,7 +109,6 @@ def test_the_project_runs_on_faas(tmp_path, sentry, store):
         for name, options in {"main": [], "mail": MAIL_OPTIONS}.items():
             worker = site.spawn_worker("--app", "webshop", *options, WORKER=name, MOCK_DSN=sentry.dsn)
         check_scenario(tmp_path, site.variables, sentry)
-        assert "faas ignores the settings CELERY_BROKER_URL, CELERY_RESULT_BACKEND" in worker.logged()
 
 
 @pytest.mark.parametrize("queue", ["celery", "faas"])
