@@ -107,7 +107,7 @@ def test_the_project_runs_on_faas(tmp_path, sentry, store):
         site.variables["PYTHONPATH"] = python_path("faas")
         manage(tmp_path, site.variables, "migrate", "--run-syncdb")
         for name, options in {"main": [], "mail": MAIL_OPTIONS}.items():
-            worker = site.spawn_worker("--app", "webshop", *options, WORKER=name, MOCK_DSN=sentry.dsn)
+            site.spawn_worker("--app", "webshop", *options, WORKER=name, MOCK_DSN=sentry.dsn)
         check_scenario(tmp_path, site.variables, sentry)
 
 
