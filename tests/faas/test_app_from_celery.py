@@ -14,7 +14,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from faas.app_site import AppSite
-from faas.pythons import environment
+from faas.pythons import environment, extreme
 from faas.server import pickled
 from faas.test_app_running import packages
 
@@ -117,3 +117,22 @@ def test_priorities_have_the_order_of_the_former_broker(tmp_path, broker, order)
     for result in results:
         result.get(WAIT_SECONDS_MAX)
     assert (tmp_path / "outbox").read_text().splitlines() == [f"{priority} 0" for priority in order]
+
+
+def test_a_worker_with_default_settings_takes_1024_tasks(stores, tmp_path):
+    site = AppSite(tmp_path, "mailing", stores.new())
+    (tmp_path / "many.py").write_text(
+        "import ringwise\napp = ringwise.App('many')\nfor n in range(1024): app.task(lambda: 0, name=f'task{n}')\n"
+    )
+    site.module = "many"
+    site.worker()
+    [worker] = until(lambda: site.service.get("/workers").json()["workers"], "the worker")
+    assert len(worker["labels"]) == 1024
+
+
+def test_the_oldest_python_submits_a_delayed_task(stores, tmp_path):
+    site = AppSite(tmp_path, "mailing", stores.new())
+    site.worker()
+    program = "import mailing; print(mailing.echo.apply_async([7], countdown=0.1, expires=600).get())"
+    command, env = [extreme("3.8"), "-c", program], environment(**site.variables)
+    assert subprocess.check_output(command, cwd=tmp_path, env=env, timeout=WAIT_SECONDS_MAX) == b"7\n"

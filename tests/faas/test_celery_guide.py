@@ -12,6 +12,7 @@ ADVICE = {
     "refused.link_error": "use on_failure",
     "refused.chunks": "use group()",
     "refused.countdown_of_a_later_step": "use eta",
+    "refused.chain_that_a_step_ends": "raise Ignore()",
     "refused.forget": "--result-ttl",
     "refused.id_that_is_no_uuid": "uuid.uuid5()",
     "refused.eta_without_a_time_zone": "eta.astimezone()",

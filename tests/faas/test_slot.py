@@ -462,7 +462,7 @@ def test_the_next_task_finds_the_slot_as_the_first_did():
 
     with Zygote() as zygote:
         slot = zygote.slot()
-        assert slot.run(code(litter)).value() == 1
+        failed(slot.run(code(litter)), RESULT, "left files", "'a'")
         report = slot.run(code(look))
         assert report.value() == ([], True, (0, 0)) and report.printed == "heard\n"
         assert os.path.exists("/etc/passwd")
@@ -566,7 +566,10 @@ def test_a_function_moves_files_between_its_folders():
         open("from/file", "w").close()
         os.rename("from/file", "to/file")
         os.link("to/file", "from/again")
-        return os.listdir("to") + os.listdir("from")
+        names = os.listdir("to") + os.listdir("from")
+        os.remove("to/file")
+        os.remove("from/again")
+        return names
 
     with Zygote() as zygote:
         assert zygote.slot().run(code(move)).value() == ["file", "again"]

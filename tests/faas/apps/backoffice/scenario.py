@@ -57,4 +57,10 @@ seen["periodic"] = until(TaskResult.objects.filter(result='"first"').values_list
 periodic.args = '["edited"]'
 periodic.save()
 until(TaskResult.objects.filter(result='"edited"').exists)
+periodic.delete()
+once = PeriodicTask.objects.create(name="once", task=tasks.echo.name, interval=interval, one_off=True, args='["once"]')
+until(PeriodicTask.objects.filter(name="once", enabled=False).exists)
+once.args = '["enabled again"]'
+once.save()
+until(TaskResult.objects.filter(result='"enabled again"').exists)
 print(json.dumps(seen))

@@ -22,6 +22,16 @@ def countdown_of_a_later_step():
     return get((add.s(1, 2) | add.s(3).set(countdown=1)).delay())
 
 
+@app.task(bind=True)
+def end_chain(self):
+    self.request.chain = None
+
+
+@program
+def chain_that_a_step_ends():
+    return get((end_chain.s() | add.si(1, 2)).delay().parent)
+
+
 @program
 def forget():
     return ended(add.delay(1, 2)).forget()

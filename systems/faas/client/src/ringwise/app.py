@@ -242,7 +242,7 @@ class App:
     set_default = set_current
 
     def now(self) -> datetime.datetime:
-        return datetime.datetime.now(datetime.UTC)
+        return datetime.datetime.now(datetime.timezone.utc)  # noqa: UP017 (for Python 3.8)
 
     def add_periodic_task(
         self,

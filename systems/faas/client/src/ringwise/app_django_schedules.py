@@ -66,7 +66,8 @@ def _submit_if_due(app: App, celery: Any, row: Any) -> float:
         return POLL_SECONDS_MAX
     try:
         state = {"pk": row.pk, "total_run_count": row.total_run_count}
-        task_id = uuid.uuid5(uuid.NAMESPACE_OID, f"{app.name} {row.name} {state} {row.last_run_at}")
+        since = row.last_run_at or row.date_changed  # A one-off row forgets its run, and may be enabled again.
+        task_id = uuid.uuid5(uuid.NAMESPACE_OID, f"{app.name} {row.name} {state} {since}")
         entry = imported("django_celery_beat.schedulers:ModelEntry")(row, app=celery)
         is_due, seconds = entry.is_due()
         if is_due:

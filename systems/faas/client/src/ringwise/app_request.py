@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NoReturn
 
 from . import signals
 from .app_settings import DEFAULT_QUEUE
@@ -70,6 +70,12 @@ class Request:
     def get(self, name: str, default: Any = None) -> Any:
         """Returns an attribute, or `default`."""
         return getattr(self, name, default)
+
+    def _refuse_change(self, _: object) -> NoReturn:
+        raise AttributeError("the later steps of a workflow are already submitted: raise Ignore() to skip them")
+
+    # On Celery, a task ends its workflow by clearing these attributes.
+    chain = callbacks = chord = property(fset=_refuse_change)
 
     @property
     def headers(self) -> dict[str, Any] | None:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from .app_settings import Settings, imported
+from .app_settings import DEFAULT_QUEUE, Settings, imported
 from .errors import ImproperlyConfigured
 
 # A queue is only a name here, so a route that names its queue needs none of these.
@@ -30,8 +30,9 @@ def route(routes: Any, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
 
 
 def worker_queues(conf: Settings) -> list[str]:
-    """Returns the queues of a worker without -Q."""
-    return [queue_name(queue) for queue in conf.task_queues or [conf.task_default_queue]]
+    """Returns the queues of a worker without -Q, or none if it serves only the tasks without a queue."""
+    names = [queue_name(queue) for queue in conf.task_queues or [conf.task_default_queue]]
+    return [] if names == [DEFAULT_QUEUE] else names  # Each name counts all tasks again towards the worker's limit.
 
 
 def queue_name(queue: Any) -> Any:

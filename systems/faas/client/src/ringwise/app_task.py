@@ -307,7 +307,8 @@ def _expiry(options: Mapping[str, Any]) -> dict[str, float]:
 
 
 def _time_in(seconds: float) -> str:
-    return (datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=max(seconds, 0))).isoformat()
+    now = datetime.datetime.now(datetime.timezone.utc)  # noqa: UP017 (for Python 3.8)
+    return (now + datetime.timedelta(seconds=max(seconds, 0))).isoformat()
 
 
 def _on_commit(submit: Callable[[], object]) -> None:
