@@ -89,7 +89,7 @@ def test_a_traceback_begins_in_the_task(tasks):
     for task, args in [(tasks.look_up_card, ["card"]), (tasks.look_up_automatically, ["automatic", {}])]:
         assert ended(task.delay(*args)).traceback.splitlines()[1].endswith(f"in {task.__name__}")
     unchecked = ringwise.App(tasks.app.name, set_as_current=False)
-    unchecked._connections = tasks.app._connections
+    unchecked._connections, unchecked.control = tasks.app._connections, tasks.app.control
     assert ended(unchecked.send_task(tasks.look_up_card.name)).traceback.startswith("TypeError: look_up_card() missing")
 
 
