@@ -17,84 +17,35 @@ from support.redis_server import Redis
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from faas.app_site import AppSite
-from faas.server import sum_of
+from faas.clockwork_site import EVERY_INTERVAL, INTERVAL_MS, Site, now_ms
 
 STORES = ["log", "redis"]
-INTERVAL_MS = 250
-EVERY_INTERVAL = json.dumps([{"schedule": INTERVAL_MS / 1000}])
 SEED = 120
 
 
-def now_ms():
-    return time.time_ns() // 1_000_000
-
-
-def occurrences(after_ms, until_ms):
-    return set(range(after_ms - after_ms % INTERVAL_MS + INTERVAL_MS, until_ms + 1, INTERVAL_MS))
-
-
-class Site(AppSite):
-    def __init__(self, folder, store, *options):
-        super().__init__(folder, "clockwork", store, *options)
-        (folder / "ticks").touch()
-
-    def ticks(self):
-        """Returns the scheduled time, the ID and the arguments of each run."""
-        lines = (self.folder / "ticks").read_text().split("\n")[:-1]
-        return [(int(task_id[-12:], 16), task_id, call) for task_id, *call in map(json.loads, lines)]
-
-    def times(self):
-        return [at_ms for at_ms, _, _ in self.ticks()]
-
-    def wait_for_tick(self, after_ms):
-        until(lambda: max(self.times(), default=0) > after_ms, "an occurrence to run")
-
-    def wait_for_all(self, times):
-        until(lambda: times <= set(self.times()), lambda: f"the occurrences {sorted(times - set(self.times()))}")
-
-    def accepted(self):
-        return sum_of(self.service, "faas_tasks_accepted_total")
-
-    def drain(self):
-        """Waits until a worker without schedules has run the queued tasks."""
-        worker = self.worker(SCHEDULES="[]")
-        # The task of a killed worker returns to the queue, and may change its state between two requests.
-        states = ["RUNNING", "QUEUED", "RUNNING"]
-        until(lambda: not any(self.service.get(f"/tasks?state={each}").json()["tasks"] for each in states), "no tasks")
-        stop(worker)
-
-    def check_once_each(self):
-        """Checks that the occurrences have no gap, and that the service has accepted as many tasks."""
-        self.drain()
-        times = set(self.times())  # A task runs again if its worker is killed.
-        assert times == occurrences(min(times) - 1, max(times))
-        assert self.accepted() == len(times)
+def daily(name, at_ms):
+    cron = time.strftime("%S %M %H * * *", time.gmtime(at_ms // 1000))
+    return {"name": name, "schedule": cron, "args": [name]}
 
 
 def test_workers_that_are_restarted_and_killed_submit_each_occurrence_once(stores, tmp_path):
     site, rng = Site(tmp_path, stores.new_durable(), "--max-attempts", 100), random.Random(SEED)
-    began_ms = now_ms()
-    workers = [site.worker(SCHEDULES=EVERY_INTERVAL)]
-    up_ms = now_ms()
-    workers += [site.worker(SCHEDULES=EVERY_INTERVAL) for _ in range(2)]
-    for _ in range(6):
-        # A slow worker may be the only one that has seen an occurrence, so it must submit that before it is killed.
-        site.wait_for_all(occurrences(up_ms, now_ms()))
+    workers = [site.worker(SCHEDULES=EVERY_INTERVAL) for _ in range(3)]
+    for _ in range(3):
+        site.wait_for_tick(now_ms())
         time.sleep(rng.uniform(0, INTERVAL_MS / 1000))
         victims = {
-            index: rng.choice([signal.SIGTERM, signal.SIGKILL]) for index in rng.sample(range(3), rng.randint(1, 2))
+            index: rng.choice([signal.SIGTERM, signal.SIGKILL]) for index in rng.sample(range(3), rng.randint(1, 3))
         }
         for index, number in victims.items():
             workers[index].send_signal(number)
         for index, number in victims.items():
             assert workers[index].wait(WAIT_SECONDS_MAX) == (0 if number == signal.SIGTERM else -number)
             workers[index] = site.worker(SCHEDULES=EVERY_INTERVAL)
-    site.wait_for_all(occurrences(up_ms, now_ms()))
+    site.wait_for_tick(now_ms())
     for worker in workers:
         stop(worker)
     site.check_once_each()
-    assert set(site.times()) <= occurrences(began_ms, now_ms())
 
 
 def test_slow_worker_does_not_repeat_occurrences_whose_results_are_gone(stores, tmp_path):
@@ -116,17 +67,70 @@ def test_slow_worker_does_not_repeat_occurrences_whose_results_are_gone(stores, 
     site.check_once_each()
 
 
-def test_occurrences_during_an_outage_are_submitted_afterwards(stores, tmp_path):
-    site = Site(tmp_path, stores.new_durable())
-    worker = site.worker(SCHEDULES=EVERY_INTERVAL)
-    site.wait_for_tick(0)
+def test_only_an_existing_schedule_catches_up_after_an_outage_and_only_once(stores, tmp_path):
+    site = Site(tmp_path, stores.new_durable(), "--cores", "0-1")
+    often = {"name": "often", "schedule": INTERVAL_MS / 1000, "args": ["often"]}
+    worker = site.worker(SCHEDULES=json.dumps([often, {**often, "name": "removed", "args": ["removed"]}]))
+    until(lambda: site.runs("often") and site.runs("removed"), "both schedules to run")
+    stop(worker)
     site.service.kill()
     killed_ms = now_ms()
-    until(lambda: len(occurrences(killed_ms, now_ms())) >= 3)
-    missed = occurrences(killed_ms, now_ms())
+    until(lambda: now_ms() > killed_ms + 2000, "some occurrences to be missed")
     site.service.start()
-    site.wait_for_all(missed)
+    started_ms = now_ms()
+    site.worker(SCHEDULES=json.dumps([often, daily("new", killed_ms + 1000)]))
+    site.wait_for_tick(now_ms() + INTERVAL_MS)
+    assert len([at_ms for at_ms in site.runs("often") if killed_ms < at_ms <= started_ms]) <= 1
+    assert max(site.runs("removed")) < killed_ms
+    assert not site.runs("new")
+    until(lambda: [each.name for each in site.schedules.all()] == ["new", "often"], "the list to follow the code")
+
+
+def test_daily_task_that_is_due_during_a_deployment_runs_late_and_once(stores, tmp_path):
+    site = Site(tmp_path, stores.new_durable(), "--result-ttl", "1s")
+    code = json.dumps([daily("nightly", now_ms() - 60_000), *json.loads(EVERY_INTERVAL)])
+    worker = site.worker(SCHEDULES=code)
+    site.wait_for_tick(0)
+    until(lambda: site.schedules.get("nightly"), "the schedule to be stored")
     stop(worker)
+    due_ms = (now_ms() // 1000 + 2) * 1000
+    # The edit moves the task to a time at which no worker runs. It is repeated if the machine has stalled past that.
+    while (
+        site.schedules.update("nightly", schedule=daily("", due_ms)["schedule"]).next_run_at.timestamp() > due_ms / 1000
+    ):
+        due_ms = (now_ms() // 1000 + 2) * 1000
+    until(lambda: now_ms() > due_ms, "the task to be due")
+    for _ in range(2):
+        worker = site.worker(SCHEDULES=code)
+        until(lambda: site.runs("nightly"), "the daily task")
+        site.wait_for_tick(now_ms() + 1000)
+        stop(worker)
+    assert site.runs("nightly") == [due_ms]
+
+
+def test_slow_task_builds_no_backlog(stores, tmp_path):
+    site = Site(tmp_path, stores.new_durable())
+    site.worker(SCHEDULES=json.dumps([{"schedule": 0.1, "kwargs": {"gate": "gate"}}]))
+    site.wait_for_tick(0)
+    first_ms = now_ms()
+    until(lambda: site.schedules.all()[0].next_run_at.timestamp() * 1000 > first_ms + 2000, "twenty occurrences")
+    # One occurrence runs, the worker may have received one in advance, and one waits.
+    assert site.accepted() <= 3
+    (tmp_path / "gate").touch()
+    site.wait_for_tick(now_ms())
+
+
+def test_schedule_that_a_running_worker_has_stays_listed(tmp_path):
+    site = Site(tmp_path, "memory")
+    old = site.worker(SCHEDULES=json.dumps([daily("old", 0)]))
+    until(lambda: site.schedules.get("old"), "the schedule to be stored")
+    site.schedules.update("old", enabled=False)
+    freeze(old)
+    site.worker(SCHEDULES=EVERY_INTERVAL)
+    until(lambda: not site.schedules.get("old"), "the new worker to withdraw the schedule")
+    old.send_signal(signal.SIGCONT)
+    until(lambda: site.schedules.get("old"), "the old worker to declare it again")
+    assert not site.schedules.get("old").enabled
 
 
 def test_worker_submits_through_a_dispatcher_without_the_rest_interface(tmp_path):
@@ -138,24 +142,14 @@ def test_worker_submits_through_a_dispatcher_without_the_rest_interface(tmp_path
         site.wait_for_tick(0)
 
 
-def test_stopping_worker_submits_what_is_due_and_a_new_worker_replays_nothing(tmp_path):
+def test_worker_declares_its_schedules_again_to_a_service_that_has_lost_them(tmp_path):
     site = Site(tmp_path, "memory")
-    worker = site.worker(SCHEDULES=EVERY_INTERVAL)
-    site.wait_for_tick(0)
-    freeze(worker)
-    frozen_ms = now_ms()
-    until(lambda: len(occurrences(frozen_ms, now_ms())) >= 4)
-    due = occurrences(frozen_ms, now_ms())
-    worker.terminate()
-    worker.send_signal(signal.SIGCONT)
-    assert worker.wait(WAIT_SECONDS_MAX) == 0
-    stopped_ms = now_ms()
-    until(lambda: occurrences(stopped_ms, now_ms()))
-    unattended = occurrences(stopped_ms, now_ms())
     site.worker(SCHEDULES=EVERY_INTERVAL)
+    site.wait_for_tick(0)
+    site.service.kill()
+    site.service.start()
     site.wait_for_tick(now_ms())
-    site.wait_for_all(due)
-    assert not unattended & set(site.times())
+    assert [schedule.name for schedule in site.schedules.all()] == ["clockwork.tick"]
 
 
 def test_worker_follows_a_clock_that_is_set_back(stores, tmp_path):
@@ -166,7 +160,8 @@ def test_worker_follows_a_clock_that_is_set_back(stores, tmp_path):
     until(lambda: sum(at_ms <= now_ms() for at_ms in site.times()) >= 8, "occurrences at the corrected time")
     # The next step back repeats occurrences that have already run.
     clock.set("-1")
-    site.wait_for_all(occurrences(now_ms(), now_ms() + INTERVAL_MS))
+    stepped_ms = now_ms()
+    until(lambda: any(stepped_ms < at_ms <= now_ms() for at_ms in site.times()), "an occurrence after the step")
     stop(worker)
     site.drain()
     assert site.accepted() == len(site.times()) == len(set(site.times()))

@@ -3,6 +3,7 @@
 import os
 import runpy
 import subprocess
+import time
 from unittest import mock
 
 import pytest
@@ -11,6 +12,7 @@ from faas.pythons import environment
 from support.ports import free_ports
 from support.processes import Process, ready, stop
 from support.programs import PROGRAMS, ROOT
+from support.redis_server import Redis
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -40,8 +42,6 @@ def tick(self):
 
 app.add_periodic_task(0.5, tick)
 """
-INTERVAL_MS = 500
-# Two workers run the application, so that one of them always submits its periodic task.
 WORKERS = {"push": ["--push", "--app", "shop"], "pull": ["--pull", "--app", "shop"], "sandbox": []}
 
 
@@ -66,7 +66,14 @@ class Site:
         client = str(ROOT / "systems/faas/client/src")
         env = environment(**self.variables, PYTHONPATH=client, PYTHONDONTWRITEBYTECODE="1")
         self.processes[name] = Process(command, cwd=self.folder, env=env, stdout=subprocess.PIPE, text=True)
-        ready(self.processes[name], "faas" if name == "service" else "worker")
+        ready(self.processes[name], "faas" if "serve" in self.words[name] else "worker")
+
+    def check_ticks(self):
+        """Checks that the periodic task still runs, and that no occurrence has run twice."""
+        since_ms = time.time() * 1000
+        until(lambda: sum(at_ms > since_ms for at_ms in self.numbers("ticks")) >= 4, "further occurrences")
+        ticks = self.numbers("ticks")
+        assert ticks == sorted(set(ticks))
 
     def numbers(self, file):
         return sorted(map(int, (self.folder / file).read_text().split()))
@@ -93,9 +100,26 @@ def test_no_task_is_lost_or_repeated_in_an_upgrade(earlier, order, tmp_path):
     numbers = range(len(found))
     assert found == [(3 * number, number**2) for number in numbers]
     assert site.numbers("runs") == list(numbers)
+    site.check_ticks()
 
-    def has_each_tick_once():
-        ticks = site.numbers("ticks")
-        return ticks == list(range(ticks[0], ticks[-1] + 1, INTERVAL_MS))
 
-    until(has_each_tick_once, lambda: f"each occurrence once, but found {site.numbers('ticks')}")
+def test_old_and_new_services_and_workers_on_one_store_run_each_occurrence_once(earlier, tmp_path):
+    site, releases = Site(tmp_path), {"old": earlier, "new": PROGRAMS}
+    with Redis() as redis:
+        store = "--store=redis://{}:{}".format(*redis.resp)
+        for service, dispatch in zip(releases, free_ports(2), strict=True):
+            site.words[service] = ["serve", "--mode=push", "--port=0", store, "--dispatch-port", dispatch]
+            site.restart(service, releases[service])
+            for worker in releases:
+                site.words[worker, service] = ["worker", 1, f"127.0.0.1:{dispatch}", "--app", "shop"]
+        workers = [("new", "old"), ("old", "new"), ("new", "new"), ("old", "old")]
+        # Each kind of worker runs alone, and then together with the next. In the end, all of them run.
+        for previous, worker in zip([None, *workers], workers, strict=False):
+            site.restart(worker, releases[worker[0]])
+            site.check_ticks()
+            if previous:
+                stop(site.processes.pop(previous))
+                site.check_ticks()
+        for worker in workers[:-1]:
+            site.restart(worker, releases[worker[0]])
+        site.check_ticks()

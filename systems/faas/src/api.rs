@@ -13,8 +13,9 @@ mod many_results;
 mod output;
 mod register_function;
 mod requests;
-mod responses;
+pub(crate) mod responses;
 mod routes;
+pub(crate) mod schedules;
 mod shared;
 mod submissions;
 mod task_requests;
@@ -205,6 +206,9 @@ impl Api {
             Endpoint::Summary => self.query_cores(request.id, broadcast_query::SUMMARY, cx),
             Endpoint::Groups | Endpoint::Group | Endpoint::Names => self.query_groups(request, cx)?,
             Endpoint::ForgetGroup => self.forget_group(request, cx),
+            Endpoint::Schedules | Endpoint::Schedule => {
+                schedules::on_request(self, request, &mut dispatcher.store, cx)?
+            }
             Endpoint::Functions => {
                 self.respond_here(request.id, 200, responses::functions(&dispatcher.store.functions), cx);
             }

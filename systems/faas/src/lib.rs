@@ -26,7 +26,7 @@
 //! | the Python code that runs functions, and its sandbox | `python`, `restrictions` |
 //! | tasks that a worker resumes in its next session | `dispatch::resuming`, `tasks::resuming` |
 //! | tasks that submit tasks | `worker::pool::relay`, `worker::pool::sizing` |
-//! | periodic tasks | `worker::schedule`, `worker::periodic` |
+//! | periodic tasks: the stored schedules, and their occurrences | `schedules`, `worker::periodic` |
 //! | the output of running tasks | `live_output` |
 //! | log lines about failed and interrupted tasks | `failure_log` |
 //! | the summary of tasks without a worker, and of evicted results | `summary` |
@@ -52,6 +52,7 @@ mod pickle;
 mod python;
 mod redis;
 mod restrictions;
+mod schedules;
 mod service;
 mod shared_store;
 mod summary;

@@ -38,6 +38,8 @@ pub enum Message {
     /// A message about a submission, which is a client's request to create tasks. `number` identifies the submission on the core that
     /// coordinates it.
     Submission { number: u64, message: SubmissionMessage },
+    /// A request about schedules, for the core that stores them. `command` is a `schedules::Command` as JSON.
+    ScheduleCommand { requester: Requester, command: String },
     /// A message about tasks whose results other tasks take as inputs.
     Pipeline(PipelineMessage),
     /// A message about a task's permit to run under a limit. `name` is the `limit_key` of the task's function.

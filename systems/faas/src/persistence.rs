@@ -16,6 +16,7 @@ mod pipelines;
 mod record;
 mod recovery;
 mod revocation;
+mod schedules;
 mod semaphore;
 mod semaphores;
 mod snapshot;
@@ -24,6 +25,7 @@ mod unused_permits;
 
 pub(crate) use data_files::Loaded;
 pub(crate) use log::AfterCommit;
+pub(crate) use schedules::SCHEDULES_CORE;
 pub(crate) use submissions::{Part, PartCall, SubmissionId};
 
 use crate::config::{Config, Workers};
@@ -51,6 +53,7 @@ use permits::{Claim, Permits};
 use pipelines::Watches;
 use record::Record;
 use recovery::Recovery;
+use schedules::Schedules;
 use snapshot::Snapshot;
 use state::clock_steps::ClockSteps;
 use state::queue::{Keys, Lost, State};
@@ -88,6 +91,7 @@ pub(crate) struct Store {
     /// The live output of these tasks. It is not logged.
     pub output: OutputWindows,
     pub staged: Staged,
+    pub schedules: Schedules,
     watches: Watches,
     permits: Permits,
     /// The number of cores that have not yet reported, after startup, which results their tasks depend on and which concurrency permits
@@ -125,6 +129,7 @@ impl Store {
             stalled: BTreeSet::new(),
             tasks: Tasks::default(),
             staged: Staged::default(),
+            schedules: Schedules::default(),
             watches: Watches::default(),
             permits: Permits::default(),
             recovering_cores: cx.shard().cores,

@@ -65,6 +65,7 @@ pub(crate) const CLIENT: &[(&str, &str)] = client! {
     app_attempt app_current app_django_results app_django_schedules app_group_result app_payload app_registry app_request app_routes app_task app_worker
     canvas exceptions result signals states
     app_progress app_settings argument_text celery_options next_ids running
+    app_schedules schedules
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
     generators groups initializer inner_imports inspection kinds lazy manifest mapping modules names nested notebook open_maps outcomes pickler
     pickling pool_errors progress registration status_requests task_ids tasks tls tracking unchanged uncopyable variables

@@ -3,7 +3,7 @@
 //! A client, its task and the worker that runs the task may all be on different cores. `api` answers clients,
 //! `persistence` stores tasks and functions, and `dispatch` serves workers.
 
-use crate::api::{Api, SharedApi};
+use crate::api::{Api, SharedApi, schedules};
 use crate::config::{Config, Workers};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
@@ -265,6 +265,9 @@ impl Faas {
                     &mut dispatcher.store,
                     cx,
                 );
+            }
+            ArchivedMessage::ScheduleCommand { requester, command } => {
+                schedules::on_command(api, requester.into(), command, &mut dispatcher.store, cx);
             }
             ArchivedMessage::Pipeline(message) => {
                 dispatcher.store.on_pipeline_message(from, message, blob, cx)

@@ -19,6 +19,7 @@ mod offers;
 mod queries;
 mod readiness;
 mod records;
+mod schedules;
 mod script;
 mod session;
 mod transfers;

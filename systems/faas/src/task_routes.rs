@@ -7,7 +7,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
     Task,
-    /// The worker of an application, which submits periodic tasks. It may use only the routes under `/app`.
+    /// The worker of an application, which submits periodic tasks. It may use only `/status` and the routes under `/app`.
     Worker,
 }
 

@@ -37,5 +37,5 @@ pub use crate::python::{BOOTSTRAP, SOURCE, SOURCE_VARIABLE};
 pub use app::AppSettings;
 pub use config::{App, Config, Interpreter, Sandbox, SlotLimits};
 pub use data_files::Files;
-pub use schedule::Schedule;
+pub use schedule::{DEFAULT_QUEUE, Schedules};
 pub use service::Worker;

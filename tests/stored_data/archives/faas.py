@@ -30,6 +30,15 @@ SCHEDULES = """
 app.add_periodic_task(0.5, total, [[40, 2]], name="often")
 app.add_periodic_task("* * * * * *", total, [[50]], {"discount": 8}, name="labelled", options={"queue": "night"})
 """
+DECLARED = """
+from ringwise.schedules import clocked, crontab
+import datetime
+
+app.add_periodic_task("@yearly", total, [[1]], name="paused")
+app.add_periodic_task(clocked(datetime.datetime.fromtimestamp(10**9, datetime.UTC)), total, [[42]], name="once")
+"""
+# The fields of all schedules, except for the one that depends on the current time.
+LISTING = "[{name: str(value) for name, value in vars(each).items() if name != 'next_run_at'} for each in app.schedules.all()]"
 TOKEN = "the-token-of-the-application"
 
 
@@ -93,14 +102,14 @@ def read(where, facts, is_shared):
 
 
 @contextlib.contextmanager
-def application(folder, source=APPLICATION):
-    """Serves the log in `folder`. Yields functions that start a worker, evaluate code in a client, and list tasks."""
-    with tempfile.TemporaryDirectory() as home:
+def application(folder, source=APPLICATION, is_shared=False):
+    """Serves the store in `folder`. Yields functions that start a worker, evaluate code in a client, and list tasks."""
+    with tempfile.TemporaryDirectory() as home, faas_store(folder, is_shared) as store:
         Path(home, "shop.py").write_text(source)
         tokens = Path(home, "tokens")
         tokens.touch(0o600)
         tokens.write_text(TOKEN)
-        options = ["--port", "0", "--mode", "push", "--store", f"log:{folder}", "--auth-file", tokens]
+        options = ["--port", "0", "--mode", "push", "--store", store, "--auth-file", tokens]
         with serving(FAAS, "serve", *options, kill=True) as ready:
             env = ["env", f"PYTHONPATH={ROOT}/systems/faas/client/src", "PYTHONDONTWRITEBYTECODE=1"]
             env += [f"RINGWISE_URL=http://{ready['http']}", f"RINGWISE_TOKEN={TOKEN}"]
@@ -148,7 +157,36 @@ def read_application(where, facts):
             return wrong + [task for task in results if evaluate(f"app.result({task!r}).get()") != results[task]]
 
 
+def write_schedules(folder, is_shared):
+    """Leaves a paused schedule, one that has had its only run, and one that a client has added and that has never run."""
+    with application(folder, APPLICATION + DECLARED, is_shared) as (worker, evaluate, tasks):
+        with worker():
+            until(lambda: tasks("COMPLETED") and len(evaluate(LISTING)) == 2, "the schedules")
+        for change in [
+            "update('paused', enabled=False, schedule='0 3 * * *', timezone='Asia/Tokyo')",
+            "set('Import für ada', 1, total, [[50]], {'discount': 8}, priority=3)",
+            "set('deleted', 1, total)",
+            "delete('deleted')",
+        ]:
+            evaluate(f"bool(app.schedules.{change})")
+        return {"schedules": evaluate(LISTING)}
+
+
+def read_schedules(where, facts, is_shared):
+    with application(where, APPLICATION + DECLARED, is_shared) as (worker, evaluate, _):
+        found = evaluate(LISTING)
+        wrong = [] if len(found) == len(facts["schedules"]) else ["the number of schedules"]
+        wrong += [old["name"] for old, new in zip(facts["schedules"], found) if not old.items() <= new.items()]
+        if evaluate("[each.name for each in app.schedules.all() if each.next_run_at]") != ["Import für ada"]:
+            wrong.append("the next runs")
+        with worker():
+            task = until(lambda: evaluate("app.schedules.get('Import für ada').last_task_id"), "a run")
+            return wrong + ([] if evaluate(f"app.result({task!r}).get()") == 42 else [task])
+
+
 ARCHIVES = {
+    "faas-schedules": (partial(write_schedules, is_shared=False), partial(read_schedules, is_shared=False)),
+    "faas-schedules-shared": (partial(write_schedules, is_shared=True), partial(read_schedules, is_shared=True)),
     "faas-app": (write_application, read_application),
     "faas-periodic": (write_periodic, read_application),
     "faas": (partial(write, is_shared=False), partial(read, is_shared=False)),

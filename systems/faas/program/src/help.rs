@@ -8,6 +8,12 @@ pub(super) const HELP: Help = Help {
         "faas serve --mode pull --listen 0.0.0.0 --auth-file tokens",
         "faas worker --auth-file tokens 4 tcp://10.0.0.1:5555",
         "faas dispatcher --store redis://10.0.0.1:6379 --workers 4",
+        "faas schedules list shop --auth-file tokens",
+        "faas schedules set shop nightly --task shop.report --cron @daily",
+        "faas schedules pause shop nightly",
+        "faas schedules resume shop nightly",
+        "faas schedules reset shop nightly",
+        "faas schedules delete shop nightly",
         "faas doctor --python python3 --preload numpy",
     ],
     pages: &[

@@ -5,6 +5,7 @@
 mod help;
 mod readiness;
 mod restrictions;
+mod schedules;
 mod serve;
 mod trial;
 mod worker;
@@ -37,6 +38,9 @@ enum Action {
     Dispatcher(Box<Dispatcher>),
     /// Connect to a `faas serve` or `faas dispatcher` process and run its tasks until SIGTERM
     Worker(Box<Worker>),
+    /// List and edit the schedules of an application's periodic tasks
+    #[command(subcommand)]
+    Schedules(Box<schedules::Action>),
     /// Check that this machine meets the requirements, run a trial task, and print the command that fixes each problem
     Doctor {
         #[command(flatten)]
@@ -54,6 +58,7 @@ pub fn main() -> ! {
         Action::Serve(args) => serve::serve(&args),
         Action::Dispatcher(args) => serve::dispatch(&args),
         Action::Worker(args) => worker::work(&args),
+        Action::Schedules(action) => schedules::run(*action),
         Action::Doctor { python, certificates } => {
             let mut findings = certificates.findings::<Cli>()?;
             findings.push(restrictions::finding(python));

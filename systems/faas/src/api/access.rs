@@ -36,11 +36,12 @@ impl Api {
             self.redacted.insert(request.id);
         }
         let sender = self.relays.get(&request.id.conn()).copied();
-        let is_app = request.to.function_kind() == FunctionKind::App;
+        let is_app = request.to.function_kind() == FunctionKind::App
+            || matches!(request.to, Endpoint::Schedules | Endpoint::Schedule);
         if sender == Some(Sender::Task) {
             task_routes::check(request.head.method.as_str(), request.head.path())
                 .map_err(|why| refusal(405, &why))
-        } else if sender == Some(Sender::Worker) && !is_app {
+        } else if sender == Some(Sender::Worker) && !is_app && request.to != Endpoint::TaskStatus {
             Err(refusal(405, "a worker may only submit the tasks of an application"))
         } else if is_app && self.config.access.tokens.is_empty() {
             Err(refusal(403, apps::NEEDS_TOKENS))

@@ -123,11 +123,11 @@ impl From<ValidationError> for Response {
 pub(super) const DISK_FULL: &str = "the disk is full or has failed, so nothing can be stored: make room in the \
     --data directory, then try again";
 
-pub(super) fn ok(body: impl Into<Vec<u8>>) -> Response {
+pub(crate) fn ok(body: impl Into<Vec<u8>>) -> Response {
     Response { status: 200, body: body.into() }
 }
 
-pub(super) fn refusal(status: u16, sentence: &str) -> Response {
+pub(crate) fn refusal(status: u16, sentence: &str) -> Response {
     let detail = serde_json::Value::from(sentence);
     Response { status, body: format!("{{\"detail\":{detail}}}").into_bytes() }
 }

@@ -4,6 +4,7 @@ use super::responses;
 use crate::apps::FunctionKind;
 use crate::config::Config;
 use crate::message::Cancellation;
+use crate::schedules;
 use web::{Asset, BodyRule, HttpConfig, HttpServer, Method, Route, Slash};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub(crate) enum Endpoint {
     Groups,
     Group,
     ForgetGroup,
+    Schedules,
+    Schedule,
 }
 
 impl Endpoint {
@@ -61,6 +64,8 @@ const PAGES: &[Asset] = &[
 
 pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
     let body = BodyRule::Whole(config.limits.body_max);
+    let schedule = |method| Route::new(method, "/app/schedules/{app}/{name}", Endpoint::Schedule);
+    let fields = BodyRule::Whole(schedules::BODY_MAX);
     let routes = [
         Route::get("/", Endpoint::Summary).read_only(),
         Route::get("/readyz", Endpoint::Readiness).read_only(),
@@ -69,6 +74,14 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::post("/execute_functions", Endpoint::ExecuteBatch).body(body),
         Route::post("/app/register_function", Endpoint::RegisterFunction(FunctionKind::App)).body(body),
         Route::post("/app/execute_function", Endpoint::Execute(FunctionKind::App)).body(body),
+        // Schedules contain arguments, so a read-only token cannot read them.
+        Route::get("/app/schedules/{app}", Endpoint::Schedules).read_only().for_readers(false),
+        schedule(Method::Get).read_only().for_readers(false),
+        schedule(Method::Put).body(fields),
+        schedule(Method::Patch).body(fields),
+        schedule(Method::Delete),
+        // Workers send a whole `schedules::Command`.
+        Route::post("/app/schedules", Endpoint::Schedule).body(fields),
         Route::get("/status/{id}", Endpoint::TaskStatus).read_only(),
         // Fetching a result changes state: fetched results are evicted before the others. A read-only token is therefore
         // not allowed to fetch results.

@@ -3,6 +3,7 @@
 //! request queries the store itself.
 
 mod changes;
+mod schedules;
 mod views;
 mod waits;
 
@@ -22,6 +23,7 @@ use crate::uuid::Uuid;
 use changes::Change;
 use core::time::Duration;
 use machine::{Blob, Context, Instant, Rng};
+use schedules::Transaction;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waits::{Subject, Waits};
@@ -31,6 +33,7 @@ use web::{HttpEvent, Method, Request, RequestId};
 #[derive(Debug)]
 enum Pending {
     Change(Change),
+    Schedule(Transaction),
     Status(Uuid),
     Arguments(Uuid),
     Payload(Uuid),
@@ -154,6 +157,9 @@ impl SharedApi {
             }
             Endpoint::RetryTask => change(changes::retry(task_id()?)),
             Endpoint::ForgetGroup => change(changes::forget_group(requests::group_name(request))),
+            Endpoint::Schedules | Endpoint::Schedule => {
+                Transaction::begin(super::schedules::command(request)?, 0)
+            }
             Endpoint::TaskStatus => {
                 task_id().map(|id| Step::Run(Operation::status(id), Pending::Status(id)))?
             }
@@ -263,6 +269,7 @@ impl SharedApi {
                 changes::Finished::Respond(response) => response.into(),
                 changes::Finished::AwaitResult(id, wait) => Step::Wait(Subject::Result(id), wait),
             },
+            Pending::Schedule(transaction) => transaction.on_reply(reply, cx.wall_time().millis()),
             Pending::Status(id) => views::status(id, reply, dispatcher.missing_worker(), config).into(),
             Pending::Arguments(id) => views::arguments(id, reply, config).into(),
             Pending::Payload(id) if reply.number() == 0 => {

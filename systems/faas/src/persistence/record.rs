@@ -65,6 +65,8 @@ pub(crate) enum Record<'a> {
     LeftGroup { id: Uuid },
     /// A task with a rate limit has started. `name` is its function's `limit_key`. Nothing waits for this record to become durable.
     LimitedStart { name: u64, at: u64 },
+    /// A schedule was written, or deleted if `text` is empty.
+    Schedule { app: &'a str, name: &'a str, revision: u64, text: &'a str },
     /// One piece of a large argument or result. `length` is the size of the complete data, and `offset` is the position of `bytes` in it.
     Data { id: DataId, length: u64, offset: u64, bytes: &'a [u8] },
     /// Data was removed.
@@ -182,6 +184,10 @@ impl Record<'_> {
             Self::Cause { id, at, cause } => put(19, &uuid(id), &[&at.to_le_bytes(), &uuid(cause)]),
             Self::LeftGroup { id } => put(20, &uuid(id), &[]),
             Self::LimitedStart { name, at } => put(21, &name.to_le_bytes(), &[&at.to_le_bytes()]),
+            Self::Schedule { app, name, revision, text } => {
+                let [app, name, text] = [app, name, text].map(str::as_bytes);
+                put(50, &revision.to_le_bytes(), &[&length(app), app, &length(name), name, text]);
+            }
             Self::Data { id, length, offset, bytes } => {
                 put(13, &id.0, &[&length.to_le_bytes(), &offset.to_le_bytes(), bytes]);
             }
@@ -222,6 +228,10 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
     }
     if kind == 21 {
         return Ok(Record::LimitedStart { name: rest.u64()?, at: rest.u64()? });
+    }
+    if kind == 50 {
+        let (revision, app, name) = (rest.u64()?, read_text(&mut rest)?, read_text(&mut rest)?);
+        return Ok(Record::Schedule { app, name, revision, text: text(rest.0)? });
     }
     let id = read_id(&mut rest)?;
     Ok(match kind {
@@ -326,6 +336,7 @@ mod tests {
             Record::Cause { id, at: 8, cause: function },
             Record::LeftGroup { id },
             Record::LimitedStart { name: 7, at: 8 },
+            Record::Schedule { app: "shop", name: "report", revision: 9, text: "{}" },
             Record::Data { id: DataId([7; 32]), length: 9, offset: 4, bytes: b"bytes" },
             Record::DataRemoved { id: DataId([7; 32]) },
             Record::DataInFile { id: DataId([7; 32]), length: 9 },

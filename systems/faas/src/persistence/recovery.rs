@@ -1,7 +1,7 @@
 //! Recovery: rebuilds the store from snapshots and log records.
 
 use super::record::{self, Record};
-use super::{DATA_CORE, Store};
+use super::{DATA_CORE, SCHEDULES_CORE, Store};
 use crate::config::Workers;
 use crate::data::{DataId, ids};
 use crate::functions::{Function, FunctionSettings};
@@ -139,7 +139,10 @@ impl Store {
             Record::DataInFile { id, length } if self.core == DATA_CORE => {
                 self.data.set_in_file(id, length as usize, Instant::ZERO)
             }
-            Record::DataInFile { .. } => {}
+            Record::Schedule { app, name, revision, text } if self.core == SCHEDULES_CORE => {
+                self.schedules.set(app, name, revision, text);
+            }
+            Record::DataInFile { .. } | Record::Schedule { .. } => {}
         }
     }
 

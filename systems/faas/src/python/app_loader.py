@@ -44,9 +44,10 @@ def notify(app: Any, event: str, *args: Any) -> Any:
     return getattr(app._worker, event)(*args) if hasattr(app, "_worker") else None
 
 
-def periodic_tasks(app: Any) -> list[dict[str, Any]]:
-    """Describes the periodic tasks for `worker/schedule.rs`."""
-    return [entry.describe(app) for entry in app.periodic_tasks.values()]
+def periodic_tasks(app: Any) -> dict[str, Any]:
+    """Describes the periodic tasks for `worker/schedule.rs`. The client of release 0.1.6 has no `schedules`."""
+    requests = app.schedules._describe_tasks() if hasattr(getattr(app, "schedules", None), "_describe_tasks") else {}
+    return {"periodic": [entry.describe(app) for entry in app.periodic_tasks.values()], "requests": requests}
 
 
 def find(target: str) -> Any:

@@ -278,9 +278,7 @@ def serve_app(config: dict[str, Any]) -> None:
         os._exit(3)
     if config.get("describe"):
         with open(EVENTS, "w") as events:
-            print(
-                json.dumps({"name": app.name, "tasks": list(app.tasks), "periodic": periodic, **settings}), file=events
-            )
+            print(json.dumps({"name": app.name, "tasks": list(app.tasks), **periodic, **settings}), file=events)
         os._exit(0)
     gc.collect()
     gc.freeze()

@@ -40,6 +40,8 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/exchange.lua"),
     "elseif operation == 'retry' then\n",
     include_str!("lua/retry.lua"),
+    "elseif string.find(operation, '^schedule') then\n",
+    include_str!("lua/schedules.lua"),
     "end\n",
     block!("lua/queries.lua"),
     include_str!("lua/probe.lua"),

@@ -1,7 +1,7 @@
 //! The configuration of a worker.
 
 use super::data_files::Files;
-use super::schedule::Schedule;
+use super::schedule::Schedules;
 use crate::dispatch::WorkerMode;
 use core::num::NonZeroUsize;
 use core::time::Duration;
@@ -89,7 +89,7 @@ pub struct App {
     /// The name of a level of Python's `logging`.
     pub log_level: &'static str,
     /// The periodic tasks.
-    pub schedules: Vec<Schedule>,
+    pub schedules: Schedules,
 }
 
 /// The resource limits of a slot. Zero means no limit.

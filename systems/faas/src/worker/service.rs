@@ -38,7 +38,8 @@ pub struct Worker {
     pool: SlotPool,
     functions: FunctionCache,
     incoming: IncomingTask,
-    periodic: Periodic,
+    /// Only the worker of an application has schedules.
+    periodic: Option<Periodic>,
     relay_listener: Option<ListenerId>,
     timer_at: Option<Instant>,
     /// During shutdown, the time at which running tasks are killed.
@@ -54,12 +55,14 @@ impl Service for Worker {
 
     fn start(config: &Config, cx: &mut impl Context<Message = ()>) -> Self {
         let service = ServiceConnection::new(config, cx.seed().stream("home"));
-        let schedules = config.app.as_ref().map(|app| app.schedules.clone()).unwrap_or_default();
         Self {
             pool: SlotPool::new(config.clone(), service, cx.seed().stream("secrets")),
             functions: FunctionCache::default(),
             incoming: IncomingTask::default(),
-            periodic: Periodic::new(schedules, cx.wall_time().millis()),
+            periodic: config
+                .app
+                .as_ref()
+                .map(|app| Periodic::new(app.schedules.clone(), cx.wall_time().millis())),
             relay_listener: None,
             timer_at: None,
             stop_at: None,
@@ -99,8 +102,8 @@ impl Service for Worker {
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
         if self.pool.service.conn() == Some(conn) {
             self.on_service_bytes(conn, input, cx);
-        } else if self.periodic.owns(conn) {
-            self.periodic.on_bytes(input, &self.pool.config, cx);
+        } else if let Some(periodic) = self.periodic.as_mut().filter(|it| it.owns(conn)) {
+            periodic.on_bytes(input, &self.pool.config, cx);
         } else {
             self.pool.on_bytes(conn, input, cx);
         }
@@ -118,8 +121,8 @@ impl Service for Worker {
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
         if self.pool.service.conn() == Some(conn) {
             self.lose_service("the service closed the connection or cannot be reached", cx);
-        } else if self.periodic.owns(conn) {
-            self.periodic.on_close(&self.pool.config, cx);
+        } else if let Some(periodic) = self.periodic.as_mut().filter(|it| it.owns(conn)) {
+            periodic.on_close(&self.pool.config, cx);
         } else {
             self.pool.on_close(conn, cx);
         }
@@ -178,7 +181,11 @@ impl Worker {
         }
         let pool = self.pool.poll(cx);
         let service = self.poll_service(cx);
-        let periodic = self.periodic.poll(&self.pool.service, &self.pool.config, cx);
+        let (service_connection, is_stopping) = (&self.pool.service, self.stop_at.is_some());
+        let periodic = self
+            .periodic
+            .as_mut()
+            .and_then(|it| it.poll(service_connection, is_stopping, &self.pool.config, cx));
         let stop = self.stop_at.and_then(|at| self.finish(at, cx));
         if let Some(due) = [pool, service, periodic, stop].into_iter().flatten().min()
             && self.timer_at.is_none_or(|at| due < at)
@@ -226,7 +233,7 @@ impl Worker {
             if !self.pool.stop_applications(cx) && stop_at > cx.now() {
                 return Some(self.pool.poll(cx).map_or(stop_at, |due| due.min(stop_at)));
             }
-            if let Some(until) = self.periodic.delay_exit(stop_at, &self.pool.config, cx) {
+            if let Some(until) = self.periodic.as_ref().and_then(|it| it.delay_exit(stop_at, cx.now())) {
                 return Some(until);
             }
             if let Some(conn) = self.pool.service.conn() {

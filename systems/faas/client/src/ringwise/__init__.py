@@ -10,12 +10,13 @@
 A web application or another deployed program uses `App` instead, which works like Celery.
 """
 
-from . import exceptions, result, signals, states
+from . import exceptions, result, schedules, signals, states
 from ._version import __version__
 from .app import App, Celery
 from .app_current import current_app
 from .app_registry import shared_task
 from .app_result import TaskResult
+from .app_schedules import Schedule
 from .app_task import Task
 from .canvas import Signature, chain, chord, group, maybe_signature, signature, subtask
 from .client import Client
@@ -36,6 +37,7 @@ from .function import Function
 from .futures import TaskFuture
 from .groups import Group
 from .running import current_task
+from .schedules import crontab
 from .task_ids import random_id as uuid
 
 __all__ = [
@@ -51,6 +53,7 @@ __all__ = [
     "RemoteError",
     "RemoteTraceback",
     "Retry",
+    "Schedule",
     "ServiceError",
     "Signature",
     "SoftTimeLimitExceeded",
@@ -62,12 +65,14 @@ __all__ = [
     "__version__",
     "chain",
     "chord",
+    "crontab",
     "current_app",
     "current_task",
     "exceptions",
     "group",
     "maybe_signature",
     "result",
+    "schedules",
     "shared_task",
     "signals",
     "signature",

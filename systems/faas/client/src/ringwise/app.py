@@ -12,16 +12,16 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
-from . import app_current, app_django_schedules, app_task, canvas, task_ids
+from . import app_current, app_django_schedules, app_periodic, app_task, canvas, task_ids
 from .addresses import Service
 from .app_connections import Connections
 from .app_control import Control
 from .app_django_results import DjangoResults
 from .app_eager import EagerWorker, is_on
 from .app_group_result import GroupResult
-from .app_periodic import PeriodicTask, checked_schedule
 from .app_registry import Registry, annotate, checked_name, define, importable, new_task
 from .app_result import TaskResult
+from .app_schedules import Schedules
 from .app_settings import DJANGO_RESULTS, Settings, django_settings, imported, is_setting
 from .app_worker import Worker
 from .celery_options import refuse_attribute
@@ -78,11 +78,11 @@ class App:
     ) -> None:
         if not outage_timeout > 0:
             raise ValueError("outage_timeout must be a positive number of seconds")
-        # Workers of any later release read these seven attributes. See app_loader.py and app_slot.py of the worker.
+        # Workers of any later release read these attributes and `periodic_tasks`. See app_loader.py and app_slot.py.
         self.name = self.main = checked_name(importable(name))
         self.include = [include] if isinstance(include, str) else list(include or ())
         self.tasks = Registry()
-        self.periodic_tasks: dict[str, PeriodicTask] = {}
+        self.schedules = Schedules(self)
         self.process_hooks: list[Callable[[], object]] = []
         self.task_contexts: list[Callable[[], contextlib.AbstractContextManager[Any]]] = []
         self._worker = Worker(self)
@@ -90,6 +90,7 @@ class App:
         self.on_configure, self.on_after_configure = Signal("on_configure"), Signal("on_after_configure")
         self.on_after_finalize = Signal("on_after_finalize")
         self._configure(config_source, settings)
+        self._periodic_tasks: dict[str, app_periodic.PeriodicTask] = {}
         self._discoveries: list[Callable[[], None]] = []
         self._sent_names: set[str] = set()
         self._results: DjangoResults | None = None
@@ -246,31 +247,33 @@ class App:
 
     def add_periodic_task(
         self,
-        schedule: str | float | datetime.timedelta,
-        task: app_task.Task[Any] | str,
+        schedule: Any,
+        task: app_task.Task[Any] | canvas.Signature | str,
         args: Iterable[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
-        *,
         name: str | None = None,
+        *,
         timezone: str | None = None,
+        starts_at: datetime.datetime | None = None,
+        expires_at: datetime.datetime | None = None,
         options: Mapping[str, Any] | None = None,
-    ) -> None:
-        """Makes the workers submit a task, or the task with this name, at the times of a schedule.
+        **more_options: Any,
+    ) -> str:
+        """Makes the workers submit a task, the task with this name, or a signature at the times of a schedule.
 
-        `schedule` is a cron expression, or an interval in seconds that is counted from 1970. `name` identifies the
-        schedule among the workers, and defaults to the task's name. A worker does not start if the schedule is invalid.
+        `schedule` is a cron expression, a `crontab`, or an interval. Returns `name`, which identifies the schedule and
+        defaults to the task's name. A worker does not start if the schedule is invalid.
         """
-        if isinstance(task, app_task.Task):
-            options = {**task._overrides, **(options or {})}
-            task = task.name
-        elif not isinstance(task, str):
-            raise TypeError(f"a periodic task needs a task or its name, not {task!r}")
-        if isinstance(args, (str, bytes)):
-            raise TypeError(f"args must be a tuple, as in args=({args!r},)")
-        name = name or task
-        entry = PeriodicTask(name, checked_schedule(schedule), timezone, task, tuple(args), kwargs or {}, options or {})
-        if self.periodic_tasks.setdefault(name, entry) != entry:
-            raise ValueError(f"two periodic tasks have the name {name!r}: pass another name=")
+        times = {"timezone": timezone, "starts_at": starts_at, "expires_at": expires_at}
+        entry = app_periodic.define(schedule, task, args, kwargs, name, {**(options or {}), **more_options}, **times)
+        if self._periodic_tasks.setdefault(entry.name, entry) != entry:
+            raise ValueError(f"two periodic tasks have the name {entry.name!r}: pass another name=")
+        return entry.name
+
+    @property
+    def periodic_tasks(self) -> dict[str, app_periodic.PeriodicTask]:
+        """The schedules in the code: those of `add_periodic_task`, and those of the setting `beat_schedule`."""
+        return {**app_periodic.from_settings(self.conf.beat_schedule or {}), **self._periodic_tasks}
 
     def on_process_start(self, hook: Hook) -> Hook:
         """Makes each worker process call `hook()` after it has been forked, and before its first task."""

@@ -75,8 +75,8 @@ def _submit_if_due(app: App, celery: Any, row: Any) -> float:
             if row.expires:  # Unlike `expire_seconds`, this time ends the schedule, which `is_due` has checked.
                 del options["expires"]
             task = app._task_named(row.task).options(**options)
-            registration, fields = task._request(app, entry.args, entry.kwargs, row.name)
-            app._submit(registration, {**fields, "task_id": str(task_id)})
+            request = task._request(app, entry.args, entry.kwargs, row.name)
+            app._submit(request["registration"], {**request["call"], "task_id": str(task_id)})
             now = imported("django.utils.timezone:now")()
             type(row).objects.filter(**state).update(last_run_at=now, total_run_count=row.total_run_count + 1)
         return float(seconds or POLL_SECONDS_MAX)

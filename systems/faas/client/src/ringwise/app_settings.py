@@ -63,7 +63,7 @@ DEFAULTS: Mapping[str, Any] = {
 REFUSED: Mapping[str, tuple[tuple[object, ...], str]] = {
     "beat_scheduler": (
         (None, "celery.beat:PersistentScheduler", "celery.beat.PersistentScheduler", *DJANGO_SCHEDULERS),
-        "use beat_schedule or app.add_periodic_task(), whose schedules the service stores",
+        "use beat_schedule, app.add_periodic_task() or app.schedules, whose schedules the service stores",
     ),
     "security_key": ((None,), "use the service's --auth-file, and TLS"),
     "task_acks_on_failure": ((None, True), "use autoretry_for"),

@@ -215,15 +215,17 @@ class Task(RunningTask, Generic[T]):
 
     def _request(
         self, app: App, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None, periodic_name: str
-    ) -> tuple[str, dict[str, Any]]:
-        """Returns the body of the function's registration, and the fields of a periodic call except for its IDs."""
+    ) -> dict[str, Any]:
+        """Returns a periodic call for the worker's `schedule.rs`. The worker needs `headers` to replace the arguments."""
         request = Request(self.name, None, 0, *arguments_of(args, kwargs))
         encoded = self._encode(app, request, {})
         request._headers = {**encoded.headers, "periodic_task_name": periodic_name}
         if isinstance(encoded.options.get("expires"), (datetime.datetime, str)):
             raise TypeError(f"the periodic task {periodic_name!r} needs its option expires as a number of seconds")
         payload = self._payload(request, encoded.options["serializer"])
-        return encoded.registration, {**encoded.fields, **_expiry(encoded.options), "payload": text(payload)}
+        call = {**encoded.fields, **_expiry(encoded.options), "payload": text(payload)}
+        headers = json.loads(json.dumps(encoded.headers, default=str))
+        return {"registration": encoded.registration, "call": call, "headers": headers}
 
     def _encode(self, app: App, request: Request, given: Mapping[str, Any]) -> _Encoded:
         """Merges the options. The call's override the task's, which override the routes and then the settings."""

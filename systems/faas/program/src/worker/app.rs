@@ -2,15 +2,12 @@
 
 use super::{SLOTS_MAX, Worker};
 use cli::process::logs::{self, Level};
-use faas::worker::{App, BOOTSTRAP, Config, SOURCE, SOURCE_VARIABLE, Schedule};
+use faas::worker::{App, BOOTSTRAP, Config, DEFAULT_QUEUE, SOURCE, SOURCE_VARIABLE, Schedules};
 use reactor::ExitError;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
-
-/// The queue in which Celery puts the tasks that name none.
-const DEFAULT_QUEUE: &str = "celery";
 
 /// Returns the queues that a worker serves. `None` stands for the tasks without a queue.
 fn queues<'a>(cli: &'a Worker, configured: &'a [String]) -> Vec<Option<&'a str>> {
@@ -40,7 +37,7 @@ pub(super) fn configure(config: &mut Config, target: &str, cli: &Worker) -> Resu
             Level::Info => "INFO",
             Level::Debug => "DEBUG",
         },
-        schedules: Vec::new(),
+        schedules: Schedules::default(),
     };
     let description = describe(&app, config).map_err(|error| failure(error.to_string()))?;
     let settings = App::settings(&description);
@@ -48,7 +45,7 @@ pub(super) fn configure(config: &mut Config, target: &str, cli: &Worker) -> Resu
     config.slots = cli.slots.0.or(settings.concurrency.map(u16::from)).unwrap_or(1).min(SLOTS_MAX);
     config.tasks_per_process_max = cli.max_tasks_per_child.or(settings.max_tasks_per_child);
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-    app.schedules = Schedule::parse_all(&description, now_ms).map_err(failure)?;
+    app.schedules = Schedules::parse(&description, now_ms).map_err(failure)?;
     config.app = Some(app);
     // The limits are not applied, so the message about a crash must not name them.
     let limits = &mut config.sandbox.limits;
