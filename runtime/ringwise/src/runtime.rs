@@ -30,7 +30,7 @@ const REPLICATED_APP: &str = "replicated-app";
 ///
 /// On a fatal error, the program prints a message and exits with one of these statuses:
 ///
-/// - 2: a configured CPU is not available to this process, or a TLS certificate is unusable.
+/// - 2: a configured CPU is not available to this process, a TLS certificate is unusable, or the links of a cluster cannot be encrypted.
 /// - 3: a resource such as a free port is unavailable, or the service [fails](crate::Context::fail).
 /// - 4: the address for metrics cannot be bound.
 /// - 5: the stored data cannot be read.
@@ -53,6 +53,7 @@ pub struct Runtime<C> {
     name: Option<&'static str>,
     metrics: Option<SocketAddr>,
     has_children: bool,
+    allows_plain_links: bool,
     #[cfg(feature = "tasks")]
     pins_tasks: bool,
     #[cfg(feature = "tls")]
@@ -71,6 +72,7 @@ impl<C: Clone + Send> Runtime<C> {
             name: None,
             metrics: None,
             has_children: false,
+            allows_plain_links: false,
             #[cfg(feature = "tasks")]
             pins_tasks: false,
             #[cfg(feature = "tls")]
@@ -132,10 +134,18 @@ impl<C: Clone + Send> Runtime<C> {
     /// Runs the service as a node of a cluster. Each node is a process, and can send messages to the cores of the
     /// others.
     ///
-    /// With the feature `tls`, the cluster's key also encrypts the links. Otherwise, the node logs that they are not encrypted.
+    /// The cluster's key encrypts the links. Without a key or without the feature `tls`, the node refuses to start, unless you call
+    /// [`allow_plain_links`](Self::allow_plain_links).
     #[must_use]
     pub fn cluster(self, node: NodeId, others: ClusterConfig) -> Self {
         self.with(|settings| (settings.node, settings.cluster) = (node, Some(others)))
+    }
+
+    /// Lets a node of a [cluster](Self::cluster) start although it cannot encrypt its links. Anyone on the network can then read and change
+    /// its messages.
+    #[must_use]
+    pub fn allow_plain_links(self) -> Self {
+        Self { allows_plain_links: true, ..self }
     }
 
     /// Enables hot upgrades. On SIGUSR2, the program starts a new process with the same command line. Both processes
@@ -200,6 +210,9 @@ impl<C: Clone + Send> Runtime<C> {
         mut self,
         name: &'static str,
     ) -> std::result::Result<(RuntimeConfig<C>, Option<metrics_server::Closer>), ExitError> {
+        if self.settings.cluster.is_some() {
+            self.secure_links()?;
+        }
         self.settings.recovery_advice = explain_foreign_data;
         if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
             log::info!("{} does not exist, so {name} starts without data", directory.display());
@@ -217,11 +230,6 @@ impl<C: Clone + Send> Runtime<C> {
         }
         // The usual soft limit of 1,024 descriptors is too low for many cores. If a limit stays too low, the start reports that.
         let _ = (reactor::doctor::raise_open_files(), reactor::doctor::raise_locked_memory());
-        if self.settings.cluster.is_some()
-            && let Err(advice) = self.encrypt_links()
-        {
-            log::warn!("the links between the nodes are not encrypted: {advice}");
-        }
         // The TLS private keys are read after the supervisor has been forked, so that the supervisor has no copy of them.
         #[cfg(feature = "tls")]
         self.settings.listen.set_tls(tls::Credentials::load(self.tls).map_err(ExitError::misuse)?);
@@ -243,24 +251,33 @@ impl<C: Clone + Send> Runtime<C> {
         Ok((self.settings, closer))
     }
 
-    /// Derives the certificates of the links from the cluster's key, unless the program has its own. An error explains why the links
-    /// stay plain.
+    /// Encrypts the links, and fails if that is impossible and the program has not asked for plain ones.
+    fn secure_links(&mut self) -> std::result::Result<(), ExitError> {
+        let Err(remedy) = self.encrypt_links() else { return Ok(()) };
+        if !self.allows_plain_links {
+            return Err(ExitError::misuse(format!(
+                "the links between the nodes would not be encrypted: {remedy}, or call `Runtime::allow_plain_links`"
+            )));
+        }
+        log::warn!("the links between the nodes are not encrypted: {remedy}");
+        Ok(())
+    }
+
+    /// Derives the certificates of the links from the cluster's key, unless the program has its own. An error says how to encrypt them.
     #[cfg(feature = "tls")]
     fn encrypt_links(&mut self) -> std::result::Result<(), &'static str> {
-        let key = self.settings.cluster.as_ref().and_then(|cluster| cluster.key.clone());
-        let key = key.ok_or("set `ClusterConfig::key`")?;
         if self.tls.link_tls == wire::link_tls::LinkTls::Off {
-            return Err("`TlsConfig::link_tls` is `Off`");
+            self.allows_plain_links = true;
+            return Err("set `TlsConfig::link_tls` to another value than `Off`");
         }
-        self.tls.links.get_or_insert(tls::LinkConfig::Key(key));
+        let key = self.settings.cluster.as_ref().and_then(|cluster| cluster.key.clone());
+        self.tls.links.get_or_insert(tls::LinkConfig::Key(key.ok_or("set `ClusterConfig::key`")?));
         Ok(())
     }
 
     #[cfg(not(feature = "tls"))]
     fn encrypt_links(&self) -> std::result::Result<(), &'static str> {
-        Err(
-            "enable the feature `tls` of ringwise, or anyone on the network can read and change their plain text",
-        )
+        Err("enable the feature `tls` of ringwise and set `ClusterConfig::key`")
     }
 }
 

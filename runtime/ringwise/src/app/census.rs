@@ -1,11 +1,11 @@
-//! Warns when a program uses an empty table while the other kind of table with that name has entries.
+//! Refuses an empty table while the other kind of table with that name has entries, unless the program is known to have both kinds.
 //!
 //! A transaction cannot ask other cores, and a program may exit as soon as it has missed an entry. The cores of a node therefore share
 //! counters of how many of them have entries of each table. A cluster needs no counters, because core 0 has all entries.
 
+use super::error::HttpError;
 use super::storage::Draft;
 use crate::durable_map::PINNED;
-use crate::logger::report_failure;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,7 +23,8 @@ type SharedPair = Arc<[Status; 2]>;
 #[derive(Default)]
 struct Status {
     cores_with_entries: AtomicU16,
-    has_warned: AtomicBool,
+    /// Whether the table may be used while it is empty: the program has used its namesake, or has seen entries in the table itself.
+    is_admitted: AtomicBool,
 }
 
 struct Pair {
@@ -57,33 +58,35 @@ impl Census {
         }
     }
 
-    /// Warns if this table is empty while its namesake is not. A node warns only once for each table.
+    pub(super) fn admit_both(&mut self, name: &str) {
+        self.with_pair(name.as_bytes(), |pair| pair.shared.iter().for_each(Status::admit));
+    }
+
+    /// Fails if this table is empty only because its kind seems to have changed.
     pub(super) fn check(
         &mut self,
         draft: &Draft<'_>,
         name: &str,
         is_transactional: bool,
         is_replicated: bool,
-    ) {
-        let is_due = self.with_pair(name.as_bytes(), |pair| {
+    ) -> Result<(), HttpError> {
+        self.with_pair(name.as_bytes(), |pair| {
             let status = |is_transactional| &pair.shared[usize::from(is_transactional)];
             let is_filled = |is_transactional| match is_replicated {
                 true => has_entries(draft, name.as_bytes(), is_transactional),
                 false => status(is_transactional).cores_with_entries.load(Relaxed) > 0,
             };
-            is_filled(!is_transactional)
-                && !is_filled(is_transactional)
-                && !status(is_transactional).has_warned.swap(true, Relaxed)
-        });
-        if is_due {
-            let (used, other) =
-                if is_transactional { ("transactional", "new") } else { ("new", "transactional") };
-            let message = format!(
-                "the table `{name}` is empty as `Table::{used}`, but has entries as `Table::{other}`: \
-                 the two kinds have separate keys, so if you have changed its kind, change it back or copy the entries"
-            );
-            report_failure(log::Level::Warn, module_path!(), format_args!("{message}"));
-        }
+            let (own, other) = (status(is_transactional), status(!is_transactional));
+            if !own.is_admitted.load(Relaxed) {
+                if is_filled(is_transactional) {
+                    own.admit();
+                } else if is_filled(!is_transactional) {
+                    return Err(changed_kind(name, is_transactional));
+                }
+            }
+            other.admit();
+            Ok(())
+        })
     }
 
     fn count(&mut self, name: &[u8], is_transactional: bool, has_entries: bool) {
@@ -106,6 +109,23 @@ impl Census {
             self.node.lock().unwrap_or_else(PoisonError::into_inner).entry(name.into()).or_default().clone();
         access(self.core.entry(name.into()).or_insert(Pair { shared, has_entries_here: [false; 2] }))
     }
+}
+
+impl Status {
+    fn admit(&self) {
+        // A write at each access would move the cache line between the cores.
+        if !self.is_admitted.load(Relaxed) {
+            self.is_admitted.store(true, Relaxed);
+        }
+    }
+}
+
+fn changed_kind(name: &str, is_transactional: bool) -> HttpError {
+    let (used, other) = if is_transactional { ("transactional", "new") } else { ("new", "transactional") };
+    HttpError::from(format!(
+        "the table `{name}` is empty as `Table::{used}`, but has entries as `Table::{other}`: change its kind back, \
+         or declare both kinds with `beside_other_kind` and move the entries"
+    ))
 }
 
 fn has_entries(draft: &Draft<'_>, name: &[u8], is_transactional: bool) -> bool {

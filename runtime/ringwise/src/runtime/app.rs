@@ -42,7 +42,7 @@ impl<S: 'static> Runtime<App<S>> {
 
     /// [Replicates](crate::guide::data#three-nodes) the app's tables. `nodes` has the addresses at which the nodes accept each other's
     /// links, in the same order on every node, and `node` is this node's index in that list. All nodes need the same key, and each needs
-    /// its own [data directory](Self::data). With the feature `tls`, the key also encrypts the links.
+    /// its own [data directory](Self::data). The key also encrypts the links.
     #[cfg(feature = "raft")]
     #[must_use]
     pub fn replicate(mut self, node: u16, nodes: &[SocketAddr], key: reactor::ClusterKey) -> Self {

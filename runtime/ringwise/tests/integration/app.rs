@@ -15,6 +15,7 @@ mod requests;
 mod shutdown;
 mod sockets;
 mod streams;
+mod table_kinds;
 mod tables;
 mod tasks;
 mod uploads;

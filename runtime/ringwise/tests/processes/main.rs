@@ -6,7 +6,6 @@ mod hot_upgrade;
 #[path = "../../examples/key_value.rs"]
 mod key_value;
 mod support;
-mod table_kinds;
 mod task_io;
 
 use libtest_mimic::Arguments;
@@ -18,7 +17,6 @@ fn main() {
         && !task_io::run_if_child()
     {
         let trials = full_disk::trials().into_iter().chain(hot_upgrade::trials()).chain(task_io::trials());
-        let trials = trials.chain(table_kinds::trials());
         libtest_mimic::run(&Arguments::from_args(), trials.chain(embedding::trials()).collect()).exit();
     }
 }

@@ -47,7 +47,7 @@ impl Migration {
         let step: Arc<Step> = Arc::new(move |draft, mut last_key| {
             for _ in 0..STEP_ENTRIES_MAX {
                 let keys = last_key.iter().fold(Keys::all(), Keys::after);
-                let Some((key, json)) = table.entries(draft, &keys).next() else { return Ok(None) };
+                let Some((key, json)) = table.entries(draft, &keys)?.next() else { return Ok(None) };
                 let converted = table.decode(json).and_then(|old| table.encode(&convert(&key, old)?));
                 let json = converted.map_err(|error| format!("at the key {key:?}: {error}"))?;
                 draft.set(&table.stored_key(&key), Some(json));

@@ -41,6 +41,7 @@ use std::marker::PhantomData;
 pub struct Table<V> {
     pub(super) name: &'static str,
     pub(super) is_transactional: bool,
+    is_beside_other_kind: bool,
     value: PhantomData<fn() -> V>,
 }
 
@@ -54,17 +55,26 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
     pub const fn new(name: &'static str) -> Self {
         let has_zero = std::ffi::CStr::from_bytes_until_nul(name.as_bytes()).is_ok();
         assert!(!has_zero, "the name of a table must not contain a zero byte");
-        Self { name, is_transactional: false, value: PhantomData }
+        Self { name, is_transactional: false, is_beside_other_kind: false, value: PhantomData }
     }
 
     /// Declares a table that can take part in [transactions](Core::transaction). All such tables live on core 0. The table is distinct
-    /// from a sharded table of the same name. If you use one of the two while only the other has entries, a warning is logged.
+    /// from a sharded table of the same name; see [`beside_other_kind`](Self::beside_other_kind).
     ///
     /// # Panics
     /// Panics if the name contains a zero byte.
     #[must_use]
     pub const fn transactional(name: &'static str) -> Self {
         Self { is_transactional: true, ..Self::new(name) }
+    }
+
+    /// Declares that the program also has the other kind of table with this name, so this one may be empty while that one has entries.
+    ///
+    /// Otherwise, such a table fails with status 500 until the process has used the other kind. That keeps a program whose table has
+    /// changed its kind from taking its entries for missing.
+    #[must_use]
+    pub const fn beside_other_kind(self) -> Self {
+        Self { is_beside_other_kind: true, ..self }
     }
 
     /// Returns the value of a key.
@@ -166,7 +176,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
             let scope = Scope::Prefix(self.stored_key(keys.common_prefix()));
             let keys = keys.clone();
             request(core, owner, Kind::Read, scope, move |draft| {
-                Ok(self.entries(draft, &keys).map(|(key, json)| (key, json.to_vec())).collect::<Vec<_>>())
+                Ok(self.entries(draft, &keys)?.map(|(key, json)| (key, json.to_vec())).collect::<Vec<_>>())
             })
         });
         let pages = await_each(scans.collect());
@@ -199,7 +209,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         let key = self.stored_key(key);
         let owner = if self.is_sharded(core) { core.core_for(&key) } else { CoreId(0) };
         request(core, owner, kind, Scope::Key(key.clone()), move |draft| {
-            self.check_kind(draft);
+            self.check_kind(draft)?;
             let (change, result) = decide(draft.get(&key))?;
             match change {
                 Change::Keep => {}
@@ -224,18 +234,24 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         self,
         draft: &'a Draft<'_>,
         keys: &Keys,
-    ) -> impl Iterator<Item = (String, &'a [u8])> + use<'a, V> {
-        self.check_kind(draft);
+    ) -> Result<impl Iterator<Item = (String, &'a [u8])> + use<'a, V>, HttpError> {
+        self.check_kind(draft)?;
         let start = self.stored_key("").len();
         let entries =
             draft.range(&self.stored_key(&keys.low), &self.stored_key(&keys.high), keys.is_reversed);
-        entries.take(keys.limit).map(move |(key, json)| (String::from_utf8_lossy(&key[start..]).into(), json))
+        Ok(entries
+            .take(keys.limit)
+            .map(move |(key, json)| (String::from_utf8_lossy(&key[start..]).into(), json)))
     }
 
-    /// Warns if the entries seem to be stored under the other kind of table. Call it before any change.
-    pub(super) fn check_kind(self, draft: &Draft<'_>) {
+    /// Fails if the entries seem to be stored under the other kind of table. Call it before any change.
+    pub(super) fn check_kind(self, draft: &Draft<'_>) -> Result<(), HttpError> {
         let core = Core::current();
-        core.census().borrow_mut().check(draft, self.name, self.is_transactional, core.data().is_replicated);
+        let mut census = core.census().borrow_mut();
+        if self.is_beside_other_kind {
+            census.admit_both(self.name);
+        }
+        census.check(draft, self.name, self.is_transactional, core.data().is_replicated)
     }
 
     pub(super) fn stored_key(self, key: impl AsRef<[u8]>) -> Vec<u8> {

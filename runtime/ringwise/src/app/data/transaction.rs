@@ -69,7 +69,7 @@ impl<'a> Transaction<'a> {
         table: Table<V>,
         keys: Keys,
     ) -> Result<Vec<(String, V)>, HttpError> {
-        checked(table)?.entries(&self.0, &keys).map(|(key, json)| Ok((key, table.decode(json)?))).collect()
+        checked(table)?.entries(&self.0, &keys)?.map(|(key, json)| Ok((key, table.decode(json)?))).collect()
     }
 
     /// Sets the value of a key, replacing any earlier value.
@@ -102,7 +102,7 @@ impl<'a> Transaction<'a> {
         table: Table<V>,
         key: &str,
     ) -> Result<Vec<u8>, HttpError> {
-        checked(table)?.check_kind(&self.0);
+        checked(table)?.check_kind(&self.0)?;
         Ok(table.stored_key(key))
     }
 }

@@ -16,8 +16,8 @@ use ringwise::{NodeId, Service, SimHttp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const NUMBERS: Table<u64> = Table::transactional("numbers");
-const SHARDED: Table<u64> = Table::new("numbers");
+const NUMBERS: Table<u64> = Table::transactional("numbers").beside_other_kind();
+const SHARDED: Table<u64> = Table::new("numbers").beside_other_kind();
 
 /// The operations of a transaction: a value inserts, and `None` removes.
 type Writes = Vec<(String, Option<u64>)>;
