@@ -4,12 +4,14 @@
 //! and size, and uses a file only after it has been opened and before it closes it.
 
 mod aligned_blocks;
+pub mod custom_flags;
 
 pub use aligned_blocks::{AlignedBlocks, BLOCK};
 
 use crate::blob::Blob;
 use core::fmt::Debug;
 use core::ops::Range;
+use custom_flags::{O_CREAT, O_TRUNC};
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -33,18 +35,27 @@ pub struct OpenFlags {
     pub create_new: bool,
     /// Bypasses the page cache (`O_DIRECT`). The file then needs [`FileAccess::Blocks`] for its reads and writes.
     pub direct: bool,
+    /// Further [flags of open(2)](custom_flags).
+    pub custom: i32,
 }
 
 impl OpenFlags {
+    /// Returns whether the file is opened just as `File::open` opens it, apart from `direct`.
     #[must_use]
     pub fn is_read_only(self) -> bool {
-        self.read && !(self.write || self.append || self.changes_file())
+        self.read && self.custom == 0 && !(self.write || self.append || self.changes_file())
     }
 
     /// Returns whether opening may create or empty the file.
     #[must_use]
     pub fn changes_file(self) -> bool {
-        self.truncate || self.create || self.create_new
+        self.truncate || self.create || self.create_new || self.has(O_CREAT) || self.has(O_TRUNC)
+    }
+
+    /// Returns whether the custom flags include all bits of `flag`.
+    #[must_use]
+    pub fn has(self, flag: i32) -> bool {
+        self.custom & flag == flag
     }
 }
 
@@ -90,6 +101,8 @@ pub enum FileAccess {
     SetLength(u64),
     /// Reserves disk space for this many bytes from the start, without changing the length.
     Allocate(u64),
+    /// Replaces a range, which is not empty, with zeros that take no disk space. The length does not change.
+    PunchHole(Range<u64>),
     /// Replaces the lock of this open file, or fails with EAGAIN and leaves none, as flock(2) does.
     TryLock(Option<FileLock>),
 }
@@ -161,7 +174,8 @@ pub trait KnownFiles {
     /// Opens a regular file only for reading, like [`FileRequest::Open`]. After `None`, the caller must make that request.
     fn open(&self, id: FileId, path: &Path) -> Option<Arc<dyn CachedReads>>;
 
-    /// Closes a file that has no request in flight. After false, the caller must request [`FileRequest::Close`].
+    /// Releases the lock of a file that has no request in flight, and closes it if that is quick. After false, the caller must request
+    /// [`FileRequest::Close`].
     fn close(&self, id: FileId) -> bool;
 }
 

@@ -88,6 +88,9 @@ pub struct RuntimeConfig<C> {
     pub must_complete: bool,
     /// How long an idle core spins before it sleeps.
     pub spin: Duration,
+    /// Whether a core that has sent to another core briefly spins for the answer, as long as that costs less CPU time than sleeping.
+    #[doc(hidden)]
+    pub spins_for_answers: bool,
     /// If one event, or one phase of the event loop, takes longer than this, it is counted as a stall and causes a warning.
     pub stall_threshold: Duration,
     /// Receives warnings. The default prints them to standard error.
@@ -149,6 +152,7 @@ impl<C> RuntimeConfig<C> {
             upgrade_timeout: None,
             must_complete: false,
             spin: Duration::ZERO,
+            spins_for_answers: false,
             stall_threshold: STALL_THRESHOLD,
             warn: fatal::print_line,
             on_ready: Box::new(|| {}),

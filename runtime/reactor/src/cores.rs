@@ -1,5 +1,6 @@
 //! Core threads: choosing their CPUs, starting them, passing messages between them, and sleeping and waking.
 
+mod answers;
 pub(crate) mod barrier;
 pub(crate) mod caller;
 pub(crate) mod ceiling;

@@ -61,6 +61,7 @@ struct CoreStart<S: Service> {
     buffered_bytes: SharedTotal,
     rx_timestamps: bool,
     spin: Duration,
+    spins_for_answers: bool,
     /// Unpins the core while other threads compete for its CPU. It is `None` if the core is not pinned, or if its CPU
     /// was configured explicitly.
     contention: Option<Contention>,
@@ -187,6 +188,7 @@ where
             buffered_bytes: buffered_bytes.clone(),
             rx_timestamps: config.rx_timestamps,
             spin: config.spin,
+            spins_for_answers: config.spins_for_answers,
             contention: (is_pinned && config.cores.is_empty()).then(|| Contention::new(cpus[index])),
             stall_threshold: config.stall_threshold,
             stall_warnings: stall_warnings.clone(),
@@ -372,7 +374,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
     let _exit = (start.panic_guard)();
     start.recovery.finish();
     core.start();
-    sleep::run(&mut core, start.spin, start.contention).await;
+    sleep::run(&mut core, start.spin, start.spins_for_answers, start.contention).await;
     core.flush_on_exit();
     Ok(core.service)
 }

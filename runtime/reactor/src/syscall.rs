@@ -1,6 +1,7 @@
 //! Helpers for system calls that several parts of the crate share.
 
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 /// Converts the return value of a system call that returns -1 and sets `errno` on failure.
@@ -79,8 +80,9 @@ impl FileSystem {
     }
 }
 
-/// Reserves disk space for the first bytes of a file, with a mode of fallocate(2).
-pub(crate) fn allocate(file: &impl AsRawFd, mode: libc::c_int, bytes: u64) -> io::Result<()> {
+/// Reserves or releases the disk space of a range of a file, with a mode of fallocate(2).
+pub(crate) fn allocate(file: &impl AsRawFd, mode: libc::c_int, range: Range<u64>) -> io::Result<()> {
+    let (offset, length) = (range.start.cast_signed(), (range.end - range.start).cast_signed());
     // SAFETY: the descriptor is open, and the other arguments are integers.
-    check(unsafe { libc::fallocate(file.as_raw_fd(), mode, 0, bytes.cast_signed()) }).map(drop)
+    check(unsafe { libc::fallocate(file.as_raw_fd(), mode, offset, length) }).map(drop)
 }

@@ -1,6 +1,6 @@
 //! A cache with memcached's text protocol, sharded across all cores: `memcached [ADDRESS]`. It has no eviction and no delayed flush.
 
-use ringwise::app::{App, Core, Reply};
+use ringwise::app::{App, Core};
 use ringwise::net::TcpStream;
 use ringwise::task::until_shutdown;
 use std::collections::HashMap;
@@ -11,7 +11,6 @@ const VALUE_MAX: usize = 1 << 20;
 /// A larger expiry is a Unix time instead of a number of seconds.
 const RELATIVE_EXPIRY_MAX: i64 = 30 * 24 * 3600;
 
-#[ringwise::message]
 struct Command {
     words: Vec<String>,
     data: Vec<u8>,
@@ -29,9 +28,8 @@ struct Item {
 struct Shard(HashMap<String, Item>, u64);
 
 /// Runs a command on the core that owns its key. Returns `None` if the command is malformed.
-fn execute(Shard(items, version): &mut Shard, command: &ArchivedCommand) -> Option<Vec<u8>> {
-    let [name, key, rest @ ..] = &command.words[..] else { return None };
-    let (data, now) = (&command.data[..], command.now.to_native());
+fn execute(Shard(items, version): &mut Shard, Command { words, data, now }: Command) -> Option<Vec<u8>> {
+    let [name, key, rest @ ..] = &words[..] else { return None };
     *version += 1;
     let status = match (&**name, items.get_mut(&**key).filter(|item| item.expires > now)) {
         ("get" | "gets", None) => return Some(Vec::new()),
@@ -46,7 +44,8 @@ fn execute(Shard(items, version): &mut Shard, command: &ArchivedCommand) -> Opti
         ("delete", Some(_)) => items.remove(&**key).map(|_| "DELETED")?,
         ("append" | "prepend", Some(item)) if item.data.len() + data.len() > VALUE_MAX => "NOT_STORED",
         ("append" | "prepend", Some(item)) => {
-            item.data = if name == "append" { [&item.data, data] } else { [data, &item.data] }.concat();
+            item.data =
+                if name == "append" { [&item.data[..], &data] } else { [&data[..], &item.data] }.concat();
             item.version = *version;
             "STORED"
         }
@@ -62,7 +61,7 @@ fn execute(Shard(items, version): &mut Shard, command: &ArchivedCommand) -> Opti
                 seconds @ ..=RELATIVE_EXPIRY_MAX => now + seconds,
                 time => time,
             };
-            let item = Item { data: data.into(), flags: rest[0].parse().ok()?, expires, version: *version };
+            let item = Item { data, flags: rest[0].parse().ok()?, expires, version: *version };
             items.insert(key.to_string(), item);
             "STORED"
         }
@@ -70,13 +69,11 @@ fn execute(Shard(items, version): &mut Shard, command: &ArchivedCommand) -> Opti
     Some(format!("{status}\r\n").into())
 }
 
-async fn ask_owner(core: &Core<Shard>, words: &[&str], data: Vec<u8>) -> Reply<Vec<u8>> {
+async fn ask_owner(core: &Core<Shard>, words: &[&str], data: Vec<u8>) -> Vec<u8> {
     let now = (core.wall_time().micros() / 1_000_000) as i64;
     let command = Command { words: words.iter().map(ToString::to_string).collect(), data, now };
-    let reply = core.request(core.owner(words[1]), &command, |shard, command| {
-        Reply::new(&execute(shard, command).unwrap_or_else(|| "CLIENT_ERROR invalid number\r\n".into()))
-    });
-    reply.await
+    let reply = core.call(core.core_for(words[1]), |shard| execute(shard, command)).await;
+    reply.unwrap_or_else(|| "CLIENT_ERROR invalid number\r\n".into())
 }
 
 async fn serve(mut client: TcpStream, core: Core<Shard>) -> io::Result<()> {
@@ -87,7 +84,7 @@ async fn serve(mut client: TcpStream, core: Core<Shard>) -> io::Result<()> {
         let reply: Vec<u8> = match words[..] {
             [name @ ("get" | "gets"), _, ..] => {
                 for key in &words[1..] {
-                    client.write_all(ask_owner(&core, &[name, key], Vec::new()).await.get()).await?;
+                    client.write_all(&ask_owner(&core, &[name, key], Vec::new()).await).await?;
                 }
                 "END\r\n".into()
             }
@@ -95,9 +92,9 @@ async fn serve(mut client: TcpStream, core: Core<Shard>) -> io::Result<()> {
                 let size = size.parse().ok().filter(|size| *size <= VALUE_MAX);
                 let data = client.next_bytes(size.ok_or(ErrorKind::InvalidData)?).await?;
                 client.next_line(2).await?.ok_or(ErrorKind::UnexpectedEof)?;
-                ask_owner(&core, &words, data).await.get().to_vec()
+                ask_owner(&core, &words, data).await
             }
-            ["delete", _] | ["incr" | "decr", _, _] => ask_owner(&core, &words, vec![]).await.get().to_vec(),
+            ["delete", _] | ["incr" | "decr", _, _] => ask_owner(&core, &words, vec![]).await,
             ["flush_all"] | ["flush_all", "0"] => {
                 core.call_all(|shard| shard.0.clear()).await;
                 "OK\r\n".into()

@@ -14,8 +14,8 @@
 //! }
 //! ```
 
+mod accesses;
 mod builder;
-mod calls;
 mod census;
 mod cookie;
 mod data;
@@ -30,11 +30,11 @@ mod hooks;
 mod live;
 mod main_task;
 mod next;
+mod on_demand;
 mod request;
 mod response;
 mod route_path;
 mod service;
-mod sharding;
 mod storage;
 mod task_options;
 
@@ -48,10 +48,10 @@ pub use group::Group;
 pub use handle::Core;
 pub use live::{BodyWriter, Events, Message, Socket};
 pub use next::Next;
+pub(crate) use on_demand::OnDemand;
 pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
-pub use sharding::Reply;
 pub use storage::Mode;
 #[cfg(feature = "raft")]
 pub use storage::{ArchivedNodeMessage, NodeMessage};

@@ -10,6 +10,7 @@
 #![cfg_attr(not(feature = "http"), allow(dead_code, unused_imports))]
 
 mod budget;
+pub(crate) mod calls;
 mod cooperation;
 mod engine;
 pub(crate) mod entered;
@@ -27,7 +28,6 @@ mod process;
 pub(crate) mod remote;
 mod run_queue;
 mod scheduler;
-#[cfg(not(feature = "http"))]
 pub(crate) mod service;
 mod setup;
 mod shutdown;

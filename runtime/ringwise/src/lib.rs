@@ -1,41 +1,39 @@
-//! A runtime for network services on Linux.
+//! A runtime for network and storage servers on Linux. It runs ordinary async code with one thread for each core, on io_uring. Each core
+//! owns a shard of your data, so the data needs no locks:
 //!
 //! ```
-//! use ringwise::time::{Duration, sleep};
+//! use ringwise::shards::Sharded;
+//! use std::{cell::Cell, io};
 //!
 //! #[ringwise::main]
-//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let greeting = ringwise::spawn(async {
-//!         sleep(Duration::from_millis(10)).await;
-//!         "hello"
+//! async fn main() -> io::Result<()> {
+//!     let counters = Sharded::start_on_each_core(async |_core| Ok(Cell::new(0))).await?;
+//!     // The closure runs on the core that owns the key.
+//!     let count = counters.call("apples", async |counter| {
+//!         counter.update(|count| count + 1);
+//!         Ok(counter.get())
 //!     });
-//!     println!("{}", greeting.await?);
+//!     println!("{}", count.await?);
 //!     Ok(())
 //! }
 //! ```
 //!
 //! **Start with [tasks](guide::tasks)**, which also explains how to port a program from tokio.
 //!
+//! | to | use |
+//! |---|---|
+//! | start | `#[ringwise::main]`, or `Builder` |
+//! | run tasks, and use timers, sockets, files and channels | `task`, `time`, `net`, `fs`, `sync` and `signal`, which have tokio's names |
+//! | divide data among the cores, and call it | [shards](guide::shards) |
+//! | test with simulated time, networks, disks and faults | [`#[ringwise::test]` and `#[ringwise::simulation]`](guide::testing) |
+//! | serve HTTP, and store tables | [an app](guide::web) |
+//!
+//! # State machines
+//!
 //! Below the tasks is a [`Service`]: a state machine with one instance per core. The runtime calls it with events, such as a new
-//! connection, received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`],
-//! and returns. It never blocks, and cores communicate only by messages, so there are no locks and no data races.
-//!
-//! The same code runs in a [simulation](sim), which injects slow clients, lost connections and power cuts, and
-//! reproduces any run from its seed.
-//!
-//! This service is a chat server on all cores, and its test:
-//!
-//! ```no_run
-#![doc = include_str!("../examples/chat.rs")]
-//! ```
-//!
-//! With `ringwise = { git = "…" }` as the only dependency, `cargo run` starts the server (connect with `nc 127.0.0.1
-//! 6500`), and `cargo test` runs the simulation. The runtime needs Linux.
-//!
-//! # Next steps
-//!
-//! [`Service`] lists all events, [`Context`] all requests, and [`Runtime`] all settings. The [guide] explains them task
-//! by task, and describes the runtime's limitations.
+//! connection, received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`], and returns. Most
+//! other items of the crate's root belong to this layer, and async code does not need them. [The guide](guide::service) has an example, and
+//! [`Runtime`] has all settings.
 //!
 //! # Source map
 //!

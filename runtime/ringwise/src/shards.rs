@@ -15,6 +15,7 @@
 //! ```
 
 mod call;
+mod call_task;
 mod hub;
 mod lane;
 mod layout;
@@ -26,12 +27,13 @@ pub use call::Call;
 use crate::executor::LocalCore;
 use crate::executor::jobs::JOB_BYTES;
 use crate::executor::join_handle::await_each;
-use call::stopped;
+use call::{Address, stopped};
 use hub::Hub;
 use layout::Layout;
 use machine::message::Batch;
 use machine::{Archived, CoreId, Message};
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -50,31 +52,41 @@ impl<T: 'static> Sharded<T> {
     /// # Errors
     /// If one start fails, the others are cancelled at their current `await`, all shards are dropped, and the error is returned. A panic
     /// is passed on in the same way. Fails with `InvalidInput` unless there are 1 to 65,536 partitions.
-    pub async fn start(
+    #[track_caller]
+    pub fn start(
         partitions: usize,
         start: impl AsyncFnOnce(usize) -> io::Result<T> + Clone + Send + 'static,
-    ) -> io::Result<Self> {
-        let layout = Layout::fixed(partitions, LocalCore::current().shard)?;
-        lifecycle::start(layout, start).await.map(|layout| Self(layout, PhantomData))
+    ) -> impl Future<Output = io::Result<Self>> {
+        let place = Location::caller();
+        async move {
+            let layout = Layout::fixed(partitions, LocalCore::current().shard)?;
+            lifecycle::start(layout, place, start).await.map(|layout| Self(layout, PhantomData))
+        }
     }
 
     /// Like [`start`](Self::start), with one partition for each core, whose number is that of its core. The ring places the keys, so some
     /// keys move when the number of cores changes. This suits data that is only in memory.
-    pub async fn start_on_each_core(
+    #[track_caller]
+    pub fn start_on_each_core(
         start: impl AsyncFnOnce(usize) -> io::Result<T> + Clone + Send + 'static,
-    ) -> io::Result<Self> {
-        let layout = Layout::for_each_core(LocalCore::current().shard);
-        lifecycle::start(layout, start).await.map(|layout| Self(layout, PhantomData))
+    ) -> impl Future<Output = io::Result<Self>> {
+        let place = Location::caller();
+        async move {
+            let layout = Layout::for_each_core(LocalCore::current().shard);
+            lifecycle::start(layout, place, start).await.map(|layout| Self(layout, PhantomData))
+        }
     }
 
     /// Runs a closure with the shard that owns a key, on that shard's core. The closure may wait, and other calls run meanwhile.
     ///
     /// The call is made at once, even if you await it later. Calls from one core to one shard start in the order in which they were made.
+    /// The closure never runs within this method, and it runs in the caller's [group](crate::task::Group).
     /// Dropping the future never interrupts a call that has started, and may or may not prevent one that has not.
     ///
     /// # Errors
     /// Returns the error of the closure. Fails with `NotConnected`, without running it, if the shards are stopping or have stopped.
-    /// A call that the end of the runtime cancels fails in the same way, but may have run in part.
+    /// A call that the end of the runtime cancels fails in the same way, but may have run in part. Fails with `ResourceBusy`, without
+    /// running the closure, while [too many calls](crate::guide::shards#calls-whose-callers-have-gone) from this line have lost their callers.
     ///
     /// # Panics
     /// The future passes on a panic of the closure. The shard keeps serving other calls.
@@ -144,7 +156,7 @@ impl<T: 'static> Sharded<T> {
     /// `NotConnected` if `stop` has been called before.
     #[track_caller]
     pub fn stop(&self, finish: impl AsyncFnOnce(&T) -> io::Result<()> + Clone + Send + 'static) -> Call<()> {
-        Call(lifecycle::stop(self.0.clone(), finish))
+        Call::of_task(lifecycle::stop(self.0.clone(), finish))
     }
 
     /// Returns the number of partitions.
@@ -184,10 +196,28 @@ impl<T: 'static> Sharded<T> {
         if !hub.members.admit_call(&self.0) {
             return Call::failed(stopped());
         }
-        let (envelope, call) = call::new(self.0.id, partition, bytes, body);
+        let address = Address { set: self.0.id, partition, place: Location::caller(), bytes };
+        let (envelope, call) = call::new(address, owner == core.shard.core, body);
         hub.send(&core, owner, envelope);
         call
     }
+}
+
+/// Calls a closure on any core. Unlike a call of a shard, it is never withdrawn, and a shutdown waits for it.
+#[cfg(feature = "http")]
+#[track_caller]
+pub(crate) fn call_core<R: Send + 'static>(
+    here: &LocalCore,
+    core: CoreId,
+    body: impl FnOnce() -> R + Send + 'static,
+) -> Call<R> {
+    here.assert_exists(core);
+    let address =
+        Address { set: layout::SetId::CORES, partition: 0, place: Location::caller(), bytes: JOB_BYTES };
+    let (envelope, call) = call::new(address, core == here.shard.core, async |(): &()| Ok(body()));
+    here.awaited_calls.update(|count| count + 1);
+    Hub::of(here).send(here, core, envelope);
+    call
 }
 
 impl<T> Clone for Sharded<T> {

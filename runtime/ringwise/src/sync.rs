@@ -6,7 +6,7 @@
 pub mod mpsc;
 mod mutex;
 mod semaphore;
-mod yielding;
+pub(crate) mod yielding;
 
 pub use mutex::Mutex;
 pub use semaphore::Semaphore;

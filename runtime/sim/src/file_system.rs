@@ -9,7 +9,8 @@ mod writes;
 pub(crate) use requests::DiskState;
 
 use contents::Contents;
-use machine::errno::{EAGAIN, EBADF, EEXIST, EINVAL, EISDIR};
+use machine::errno::{EAGAIN, EBADF, EEXIST, EINVAL, EISDIR, ENOTDIR, EOPNOTSUPP};
+use machine::file_io::custom_flags::{O_CREAT, O_DIRECTORY, O_EXCL, O_PATH, O_TMPFILE, O_TRUNC};
 use machine::file_io::{
     BLOCK, FileAccess, FileId, FileKind, FileLock, FileReply, FileRequest, FileStatus, OpenFlags, PathChange,
     PathQuery,
@@ -29,6 +30,9 @@ const DIRECTORY_MODE: u32 = 0o040_755;
 /// The length of a small directory on ext4.
 const DIRECTORY_BYTES: u64 = 4096;
 
+/// While a disk has this many free bytes, no request can depend on their exact number.
+const AMPLE_BYTES: u64 = 16 << 30;
+
 type FileKey = (CoreId, FileId);
 
 #[derive(Clone, Debug, Default)]
@@ -38,6 +42,10 @@ pub(crate) struct FileSystem {
     open: BTreeMap<FileKey, OpenFile>,
     pending: BTreeMap<u64, Pending>,
     last_request: u64,
+    /// The disk space that all files have ever taken.
+    allocated_bytes: u64,
+    /// The number of files after the unreachable ones were last freed.
+    files_after_freeing: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,12 +80,18 @@ impl FileSystem {
     fn open(&mut self, path: &Path, flags: OpenFlags, time: WallTime) -> io::Result<Entry> {
         let is_writable = flags.write || flags.append;
         // The standard library refuses these combinations without a system call.
-        let lacks_access = !is_writable && (!flags.read || flags.changes_file());
+        let lacks_access = !is_writable && (!flags.read || OpenFlags { custom: 0, ..flags }.changes_file());
         if lacks_access || (flags.append && flags.truncate && !flags.create_new) {
             return Err(ErrorKind::InvalidInput.into());
         }
+        if flags.has(O_PATH) || flags.has(O_TMPFILE) {
+            return Err(EOPNOTSUPP.into());
+        }
         let at = self.names.current().locate(path)?;
-        let may_create = flags.create || flags.create_new;
+        let may_create = flags.create || flags.create_new || flags.has(O_CREAT);
+        if may_create && flags.has(O_DIRECTORY) {
+            return Err(EINVAL.into());
+        }
         if may_create && at.has_trailing_slash {
             return Err(EISDIR.into());
         }
@@ -88,10 +102,13 @@ impl FileSystem {
         }
         let entry = at.existing()?;
         match entry {
-            _ if flags.create_new => return Err(EEXIST.into()),
-            Entry::Directory(_) if is_writable => return Err(EISDIR.into()),
+            _ if flags.create_new || (may_create && flags.has(O_EXCL)) => return Err(EEXIST.into()),
+            Entry::File(_) if flags.has(O_DIRECTORY) => return Err(ENOTDIR.into()),
+            Entry::Directory(_) if is_writable || flags.changes_file() => return Err(EISDIR.into()),
             Entry::Directory(_) if flags.direct => return Err(EINVAL.into()),
-            Entry::File(inode) if flags.truncate => self.contents(inode).set_length(0, time),
+            Entry::File(inode) if flags.truncate || flags.has(O_TRUNC) => {
+                self.contents(inode).set_length(0, time)
+            }
             Entry::File(_) | Entry::Directory(_) => {}
         }
         Ok(entry)
@@ -131,13 +148,22 @@ impl FileSystem {
             (FileAccess::Allocate(length), Entry::File(inode)) if is_writable => {
                 self.allocate(inode, length, execution.disk)?;
             }
+            (FileAccess::PunchHole(range), Entry::File(inode)) if is_writable => {
+                self.contents(inode).punch_hole(range, execution.time);
+            }
             (FileAccess::SetLength(length), Entry::File(inode)) if is_writable => {
                 self.contents(inode).set_length(length, execution.time);
             }
             (FileAccess::Read { .. } | FileAccess::Blocks { .. }, Entry::Directory(_)) => {
                 return Err(EISDIR.into());
             }
-            (FileAccess::Read { .. } | FileAccess::Blocks { .. } | FileAccess::Allocate(_), _) => {
+            (
+                FileAccess::Read { .. }
+                | FileAccess::Blocks { .. }
+                | FileAccess::Allocate(_)
+                | FileAccess::PunchHole(_),
+                _,
+            ) => {
                 return Err(EBADF.into());
             }
             (FileAccess::SetLength(_), _) => return Err(EINVAL.into()),
@@ -213,15 +239,19 @@ impl FileSystem {
     pub(crate) fn install(&mut self, path: &Path, bytes: &[u8], time: WallTime) -> io::Result<()> {
         self.names.create_directories(path.parent().ok_or(EISDIR)?, true, time)?;
         let inode = self.open(path, writes::replacing(), time)?.file().ok_or(EISDIR)?;
-        self.contents(inode).write(0, bytes, time);
+        self.allocating(inode, |contents| contents.write(0, bytes, time));
         self.contents(inode).sync(u64::MAX);
         let installed = self.names.current().locate(path)?.name;
         self.names.sync(u64::MAX, |name| *name == installed);
         Ok(())
     }
 
-    /// A removed file keeps its space until it is closed.
-    pub(crate) fn used_bytes(&self) -> u64 {
+    /// A removed file keeps its space until it is closed. Counting visits every file, so the result is only an upper bound while the
+    /// disk has ample room.
+    pub(crate) fn used_bytes(&self, disk_bytes: u64) -> u64 {
+        if self.allocated_bytes + AMPLE_BYTES <= disk_bytes {
+            return self.allocated_bytes;
+        }
         self.open_files_and(self.names.current().entries())
             .iter()
             .map(|inode| self.files[inode].used_bytes())
@@ -243,6 +273,14 @@ impl FileSystem {
         self.files.get_mut(&inode).expect("a reachable file is kept")
     }
 
+    /// Makes a change that may take disk space.
+    fn allocating(&mut self, inode: Inode, change: impl FnOnce(&mut Contents)) {
+        let contents = self.contents(inode);
+        let before = contents.used_bytes();
+        change(contents);
+        self.allocated_bytes += contents.used_bytes() - before;
+    }
+
     fn open_file(&mut self, key: FileKey) -> &mut OpenFile {
         self.open.get_mut(&key).expect("only an open file is accessed")
     }
@@ -254,6 +292,7 @@ impl FileSystem {
     fn free_unreachable(&mut self) {
         let reachable = self.open_files_and(self.names.reachable());
         self.files.retain(|inode, _| reachable.contains(inode));
+        self.files_after_freeing = self.files.len();
     }
 }
 

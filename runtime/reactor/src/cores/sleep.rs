@@ -12,10 +12,11 @@
 //! glommio has been seen to put the thread to sleep even though the task was runnable. The task therefore always yields
 //! by waiting for a timer. With epoll, or without the feature `glommio`, there is no executor, and the task never yields.
 
+use super::answers::{SPIN_MAX, SpinCredit};
 use super::contention::Contention;
 use crate::timers::clock;
 use crate::turn::Core;
-use machine::Service;
+use machine::{Instant, Service};
 use std::time::Duration;
 
 /// After its last work, a core sleeps for at most this long. If that work ever leaves something behind without a wake-up, the core is
@@ -31,7 +32,14 @@ const SLEEP_WITH_HELD_INPUT: Duration = Duration::from_micros(50);
 const EXECUTOR_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs turns until the core is stopped. An idle core spins for `spin` before it sleeps.
-pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut contention: Option<Contention>) {
+pub(crate) async fn run<S: Service>(
+    core: &mut Core<S>,
+    spin: Duration,
+    spins_for_answers: bool,
+    mut contention: Option<Contention>,
+) {
+    let mut credit = SpinCredit::default();
+    let mut ring_skipped_since = None;
     let mut busy_at = clock::instant();
     let mut yielded_at = busy_at;
     let mut sleeps = 0;
@@ -61,8 +69,16 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
             glommio::timer::Timer::new(Duration::from_micros(1)).await;
             yielded_at = clock::instant();
         }
+        let may_spin = spins_for_answers && credit.end_turn(core.cx.channels.messages);
+        let skipped_since = ring_skipped_since.take().unwrap_or(now);
         if core.cx.lifecycle.is_stopping() || !core.is_quiet() || now.since(busy_at) < spin {
             core.enter_ring();
+        } else if may_spin && spin_for_answer(core, &mut credit, now) {
+            if now.since(skipped_since) < SPIN_MAX {
+                ring_skipped_since = Some(skipped_since);
+            } else {
+                core.enter_ring();
+            }
         } else if let Some(delay) = core.coalescing.delay(now).filter(|_| spin.is_zero()) {
             core.cx.counters.idle_since.get_or_insert(now);
             collect_input(core, delay);
@@ -72,6 +88,23 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
             sleep(core, if has_rested { SLEEP_MAX } else { FIRST_SLEEP_MAX });
         }
     }
+}
+
+/// Watches the queue of messages without a system call, at most until the next timer. Returns whether a message has arrived.
+fn spin_for_answer<S: Service>(core: &mut Core<S>, credit: &mut SpinCredit, now: Instant) -> bool {
+    core.cx.counters.idle_since.get_or_insert(now);
+    let began = clock::instant();
+    let deadline = core.next_timer().map_or(began + SPIN_MAX, |due| due.min(began + SPIN_MAX));
+    let state = core.cx.channels.own_state();
+    let mut ended = began;
+    while !state.may_have_deliveries() && !state.may_have_commands() && ended < deadline {
+        std::hint::spin_loop();
+        ended = clock::instant();
+    }
+    let has_answer = state.may_have_deliveries();
+    credit.count_spin(ended.since(began), has_answer);
+    core.cx.counters.spin_nanos += ended.nanos_since(began);
+    has_answer
 }
 
 /// Blocks in the ring for `delay`, or until a timer is due. Meanwhile input accumulates, so that the next turn can handle it in one batch.

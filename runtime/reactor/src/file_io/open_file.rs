@@ -40,7 +40,7 @@ pub(crate) struct OpenFile {
     pub(super) is_read_only: bool,
     pub(super) is_appending: bool,
     pub(super) is_direct: bool,
-    /// Whether the service has ever asked for a lock.
+    /// Whether the service has asked for a lock.
     pub(super) may_be_locked: AtomicBool,
     /// Whether the descriptor still has `O_NONBLOCK`, which only opening needs.
     pub(super) is_nonblocking: AtomicBool,
@@ -82,6 +82,14 @@ impl OpenFile {
         };
         // SAFETY: the descriptor is open, and no memory is passed.
         check(unsafe { libc::flock(self.file.as_raw_fd(), operation | libc::LOCK_NB) }).map(drop)
+    }
+
+    /// Unlike closing, this takes effect at once, even if a thread or a forked child still has the descriptor.
+    pub(super) fn release_lock(&self) {
+        if self.may_be_locked.swap(false, Ordering::Relaxed) {
+            // After a failure, closing the file releases the lock.
+            let _ = self.try_lock(None);
+        }
     }
 
     /// Returns the flags with which a read cannot wait.

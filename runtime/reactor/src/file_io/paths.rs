@@ -2,12 +2,20 @@
 
 use super::open_file::{OpenFile, Volume};
 use crate::syscall::check;
-use machine::file_io::{FileKind, FileReply, FileStatus, OpenFlags, PathChange};
+use machine::file_io::{FileKind, FileReply, FileStatus, OpenFlags, PathChange, custom_flags};
 use std::fs::{self, DirEntry, File, FileType, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+
+const _: () = {
+    assert!(custom_flags::O_CREAT == libc::O_CREAT && custom_flags::O_EXCL == libc::O_EXCL);
+    assert!(custom_flags::O_TRUNC == libc::O_TRUNC && custom_flags::O_APPEND == libc::O_APPEND);
+    assert!(custom_flags::O_DSYNC == libc::O_DSYNC && custom_flags::O_DIRECT == libc::O_DIRECT);
+    assert!(custom_flags::O_DIRECTORY == libc::O_DIRECTORY && custom_flags::O_PATH == libc::O_PATH);
+    assert!(custom_flags::O_TMPFILE == libc::O_TMPFILE);
+};
 
 pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<OpenFile> {
     let direct = if flags.direct { libc::O_DIRECT } else { 0 };
@@ -18,7 +26,7 @@ pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<OpenFile> {
         .truncate(flags.truncate)
         .create(flags.create)
         .create_new(flags.create_new)
-        .custom_flags(libc::O_NOCTTY | direct)
+        .custom_flags(libc::O_NOCTTY | direct | flags.custom)
         .open(path)?;
     let found = file.metadata()?;
     let kind = found.file_type();

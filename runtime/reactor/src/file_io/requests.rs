@@ -35,9 +35,7 @@ impl<M> CoreContext<M> {
             FileRequest::Close(id) => {
                 let file = self.files.table.open.borrow_mut().remove(&id);
                 // The thread that closes the file could be overtaken by a request for its lock.
-                if let Some(file) = file.as_ref().filter(|file| file.may_be_locked.load(Ordering::Relaxed)) {
-                    let _ = file.try_lock(None);
-                }
+                file.iter().for_each(|file| file.release_lock());
                 if file.as_ref().is_none_or(|file| file.closes_quickly(self.now.at)) {
                     return self.pending.push_back(PendingEvent::File(ticket, Ok(FileReply::Done)));
                 }
@@ -165,7 +163,11 @@ impl<M> CoreContext<M> {
             },
             FileAccess::SetLength(length) => self.change_on_thread(ticket, move || open.file.set_len(length)),
             FileAccess::Allocate(length) => self.change_on_thread(ticket, move || {
-                retry_interrupted(|| allocate(&open.file, libc::FALLOC_FL_KEEP_SIZE, length))
+                retry_interrupted(|| allocate(&open.file, libc::FALLOC_FL_KEEP_SIZE, 0..length))
+            }),
+            FileAccess::PunchHole(range) => self.change_on_thread(ticket, move || {
+                let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+                retry_interrupted(|| allocate(&open.file, mode, range.clone()))
             }),
             FileAccess::TryLock(lock) => {
                 open.may_be_locked.store(true, Ordering::Relaxed);

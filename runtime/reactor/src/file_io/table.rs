@@ -8,7 +8,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 #[derive(Default)]
 pub(crate) struct FileTable {
@@ -33,9 +32,8 @@ impl KnownFiles for FileTable {
 
     fn close(&self, id: FileId) -> bool {
         let mut open = self.open.borrow_mut();
-        let is_quick = |file: &Arc<OpenFile>| {
-            !file.may_be_locked.load(Ordering::Relaxed) && file.closes_quickly(clock::instant())
-        };
-        open.get(&id).is_some_and(is_quick) && open.remove(&id).is_some()
+        let Some(file) = open.get(&id) else { return false };
+        file.release_lock();
+        file.closes_quickly(clock::instant()) && open.remove(&id).is_some()
     }
 }

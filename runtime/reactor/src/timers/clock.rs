@@ -27,3 +27,14 @@ pub fn now() -> Now {
 pub fn instant() -> Instant {
     Instant::from_nanos(origin().elapsed().as_nanos() as u64)
 }
+
+/// Reads a monotonic clock that advances only at the kernel's ticks, which are 1 to 10 ms apart. It costs a fraction of [`instant`], and
+/// has its own origin.
+#[must_use]
+#[inline]
+pub fn coarse() -> Instant {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call writes only to `time`.
+    unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC_COARSE, &raw mut time) };
+    Instant::from_nanos(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
+}

@@ -78,7 +78,7 @@ impl LogFile {
     /// Extends an empty file without writing it, if its disk can do that about as quickly as creating the file.
     pub(super) fn try_allocate(&mut self, bytes: u64) {
         if FileSystem::of(&self.descriptor) == FileSystem::LocalDisk
-            && allocate(&self.descriptor, 0, bytes).is_ok()
+            && allocate(&self.descriptor, 0, 0..bytes).is_ok()
         {
             self.prewritten = bytes;
         }

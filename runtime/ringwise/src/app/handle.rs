@@ -7,13 +7,13 @@ use super::storage::{Access, AnyValue, Outcome};
 use crate::executor::join_handle::await_each;
 use crate::executor::oneshot::{self, Sender};
 use crate::executor::{self, LocalCore};
-use machine::message::Batch;
-use machine::{CoreId, Instant, NodeId, ShardInfo, WallTime};
-use state::ring::Ring;
+use crate::shards::call_core;
+use machine::{CoreId, Instant, ShardInfo, WallTime};
 use std::any::Any;
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::fmt;
+use std::future::pending;
 use std::marker::PhantomData;
 use std::rc::Rc;
 use web::client::{ClientError, ClientRequest, ClientResponse};
@@ -21,9 +21,6 @@ use web::{Handshake, RequestId};
 
 /// Work for the core that owns the data.
 pub(super) enum Job {
-    State(Box<dyn FnOnce(&Core) -> AnyValue + Send>),
-    /// A serialized request, and the closure that returns the serialized reply.
-    Message(Batch, Box<dyn FnOnce(&Core, &Batch) -> Batch + Send>),
     Data(Access),
     /// Lets the core's handlers use the tables.
     Open,
@@ -34,7 +31,7 @@ pub(super) enum Job {
 }
 
 /// The facts about the stored data that every core needs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct DataInfo {
     pub(super) is_replicated: bool,
     /// The number of the app's last migration.
@@ -45,7 +42,7 @@ pub(super) struct DataInfo {
 
 /// A request of a task that needs the app's service.
 pub(super) enum Operation {
-    Call(CoreId, Job, Sender<Outcome>),
+    Access(CoreId, Job, Sender<Outcome>),
     Fetch(Box<ClientRequest>, Sender<Result<ClientResponse, ClientError>>),
     /// Sends the result of the handler of this route.
     Respond(Reply, usize),
@@ -77,7 +74,6 @@ pub struct Core<S = ()> {
 struct Shared {
     state: RefCell<Box<dyn Any>>,
     operations: RefCell<VecDeque<Operation>>,
-    ring: OnceCell<Ring>,
     data: DataInfo,
     census: RefCell<Census>,
     /// The accesses that wait until the data has been restored and migrated. `None` means that the tables are open.
@@ -96,8 +92,13 @@ impl Core {
     #[track_caller]
     pub fn current() -> Self {
         let local = LocalCore::current();
-        let app = local.attachment().expect("with the feature `http`, every executor belongs to an app");
-        Self { local, app, state_type: PhantomData }
+        if let Some(app) = local.attachment() {
+            return Self { local, app, state_type: PhantomData };
+        }
+        // The program is not an app, so it has no data to prepare.
+        let core = Self::new(local, DataInfo::default());
+        core.open_tables();
+        core
     }
 }
 
@@ -108,7 +109,7 @@ impl<S: 'static> Core<S> {
         self.local.shard
     }
 
-    /// Returns the core that owns a key. Every core returns the same answer.
+    /// Returns the core that owns a key, for [`call`](Self::call). Every core returns the same answer.
     #[must_use]
     pub fn core_for(&self, key: impl AsRef<[u8]>) -> CoreId {
         self.local.shard.core_for(key)
@@ -159,22 +160,34 @@ impl<S: 'static> Core<S> {
     ///
     /// # Panics
     /// Panics if there is no such core. The future panics if the closure has panicked.
+    #[track_caller]
     pub fn call<R, F>(&self, core: CoreId, access: F) -> impl Future<Output = R> + use<S, R, F>
     where
         F: FnOnce(&mut S) -> R + Send + 'static,
         R: Send + 'static,
     {
-        let result = self.submit(core, Job::State(Box::new(|owner| Box::new(owner.cast().state(access)))));
-        async move { result.await.unwrap_or_else(|error| panic!("a call to core {} failed: {error}", core.0)) }
+        let call = call_core(&self.local, core, || Core::current().cast().state(access));
+        async {
+            match call.await {
+                Ok(result) => result,
+                // Only the end of the runtime cancels the call, and it is about to drop this task too.
+                Err(_) => pending().await,
+            }
+        }
     }
 
     /// [Calls](Self::call) every core, and returns the results in the order of the cores.
+    #[track_caller]
     pub fn call_all<R, F>(&self, access: F) -> impl Future<Output = Vec<R>> + use<S, R, F>
     where
         F: FnOnce(&mut S) -> R + Clone + Send + 'static,
         R: Send + 'static,
     {
-        await_each(self.local.shard.all_cores().map(|core| self.call(core, access.clone())).collect())
+        let mut calls = Vec::new();
+        for core in self.local.shard.all_cores() {
+            calls.push(self.call(core, access.clone()));
+        }
+        await_each(calls)
     }
 
     /// Sends an HTTP request through this core's [pool of connections](crate::guide::outgoing).
@@ -199,7 +212,7 @@ impl<S: 'static> Core<S> {
     ) -> impl Future<Output = Result<R, HttpError>> + use<S, R> {
         self.local.assert_exists(core);
         let (sender, result) = oneshot::channel();
-        self.queue(Operation::Call(core, job, sender));
+        self.queue(Operation::Access(core, job, sender));
         async { result.await.map(downcast) }
     }
 
@@ -210,7 +223,7 @@ impl<S: 'static> Core<S> {
         access: Access,
     ) -> impl Future<Output = Result<R, HttpError>> + use<S, R> {
         let (sender, result) = oneshot::channel();
-        let call = Operation::Call(owner, Job::Data(access), sender);
+        let call = Operation::Access(owner, Job::Data(access), sender);
         match &mut *self.app.held.borrow_mut() {
             Some(held) => held.push(call),
             None => self.queue(call),
@@ -235,12 +248,6 @@ impl<S: 'static> Core<S> {
         (self.app.led_term.get().is_some(), changed)
     }
 
-    /// Returns the ring of this node's cores. It is the same on every node.
-    pub(super) fn ring(&self) -> &Ring {
-        let members = || self.local.shard.all_cores().map(|core| (NodeId(0), core)).collect::<Vec<_>>();
-        self.app.ring.get_or_init(|| Ring::new(&members()))
-    }
-
     pub(super) fn queue(&self, operation: Operation) {
         self.app.operations.borrow_mut().push_back(operation);
         self.local.queue(executor::Operation::User);
@@ -253,7 +260,6 @@ impl<S: 'static> Core<S> {
         let app = Rc::new(Shared {
             state: RefCell::new(Box::new(())),
             operations: RefCell::default(),
-            ring: OnceCell::new(),
             data,
             census: RefCell::default(),
             held: RefCell::new(Some(Vec::new())),
@@ -286,7 +292,7 @@ impl<S: 'static> Core<S> {
     pub(super) fn refuse_held(&self) {
         let held = self.app.held.borrow_mut().as_mut().map(std::mem::take);
         for operation in held.into_iter().flatten() {
-            if let Operation::Call(_, _, result) = operation {
+            if let Operation::Access(_, _, result) = operation {
                 result.send(Err(HttpError::new(503, "the server is shutting down")));
             }
         }

@@ -127,7 +127,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     }
 
     fn with_storage(&mut self, handle: impl FnOnce(&mut M::Storage)) {
-        if let Some(storage) = &mut self.parts.calls.storage {
+        if let Some(storage) = &mut self.parts.accesses.storage {
             handle(storage);
         }
     }

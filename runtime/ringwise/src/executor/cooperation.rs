@@ -24,6 +24,16 @@ impl Cooperation {
         self.operations.set(0);
     }
 
+    /// Gives a closure a limit of its own, and then continues with the current one.
+    #[inline]
+    pub(super) fn separately<R>(&self, work: impl FnOnce() -> R) -> R {
+        let (operations, first_at) = (self.operations.take(), self.first_at.get());
+        let result = work();
+        self.operations.set(operations);
+        self.first_at.set(first_at);
+        result
+    }
+
     /// Once this is true, it stays true for the rest of the poll. Otherwise, another branch of a `select!` could continue the loop.
     pub(crate) fn must_yield(&self, now: impl FnOnce() -> Instant) -> bool {
         let operations = self.operations.get();

@@ -169,7 +169,9 @@ impl Executor {
         self.polls += 1;
         self.shutdown.count_poll();
         self.core.shutdown_watchers.current.set(Some(task));
-        let has_ended = self.tasks.poll(task, |name| cx.runtime_requests().end_event_part(name));
+        let has_ended = self.tasks.poll(task, |name| {
+            cx.runtime_requests().end_event_part(self.core.slow_call.take().as_ref().unwrap_or(name));
+        });
         self.core.set_time(cx.clocks());
         // A task that reacts to the shutdown gets time to clean up.
         if self.core.shutdown.take_was_noticed() {

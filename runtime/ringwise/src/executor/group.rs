@@ -1,9 +1,10 @@
 //! A group of tasks with a share of the core's time, and a limit on its disk requests.
 
 use super::entered::Entered;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fmt;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 /// The share of all tasks outside of groups, together with the core's own work for sockets and messages.
 pub(super) const FULL_SHARE: u32 = 100;
@@ -12,18 +13,23 @@ thread_local! {
     static CURRENT: RefCell<Option<Group>> = const { RefCell::new(None) };
 }
 
-/// Background tasks of one core that have a [lower priority](crate::guide::cooperation#priorities) than the others.
+/// Background tasks that have a [lower priority](crate::guide::cooperation#priorities) than the others.
 ///
-/// Clones refer to the same group. A task that a member starts with [`spawn`](crate::spawn) joins the group too.
+/// Clones refer to the same group. A task that a member starts with [`spawn`](crate::spawn) joins the group too, and so do its calls of
+/// shards. The group's share and its limit apply to each core separately.
 #[derive(Clone)]
-pub struct Group(Rc<State>);
+pub struct Group(Arc<State>);
 
 struct State {
+    id: GroupId,
     share: u32,
-    /// The time on the [scheduler's](super::scheduler) clock until which the group has used up its share.
-    served_until: Cell<u64>,
-    disk_limit: Cell<Option<usize>>,
+    /// It is 0 if there is no limit.
+    disk_limit: AtomicUsize,
 }
+
+/// A later group has a greater ID, so the order of IDs is the same in every run of a simulation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GroupId(u64);
 
 impl Group {
     /// Creates a group. While the core is busy, the group runs `share` microseconds for every 100 of the tasks outside of groups. It
@@ -35,7 +41,9 @@ impl Group {
     #[track_caller]
     pub fn new(share: u32) -> Self {
         assert!((1..=FULL_SHARE).contains(&share), "a share must be between 1 and 100, but is {share}");
-        Self(Rc::new(State { share, served_until: Cell::new(0), disk_limit: Cell::new(None) }))
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        let id = GroupId(NEXT_ID.fetch_add(1, Relaxed));
+        Self(Arc::new(State { id, share, disk_limit: AtomicUsize::new(0) }))
     }
 
     /// Limits the requests for files that the group's tasks have in flight, apart from syncs. Further requests wait in order. By default,
@@ -47,7 +55,7 @@ impl Group {
     #[track_caller]
     pub fn disk_requests_max(self, count: usize) -> Self {
         assert!(count > 0, "a group must be allowed at least one disk request");
-        self.0.disk_limit.set(Some(count));
+        self.0.disk_limit.store(count, Relaxed);
         self
     }
 
@@ -61,8 +69,16 @@ impl Group {
         Entered::new(&CURRENT, self.clone())
     }
 
-    pub(super) fn is(&self, other: &Self) -> bool {
-        Rc::ptr_eq(&self.0, &other.0)
+    /// Runs a closure, which must not panic, in a group or outside of all groups.
+    pub(crate) fn within<R>(group: Option<Self>, work: impl FnOnce() -> R) -> R {
+        let previous = CURRENT.replace(group);
+        let result = work();
+        CURRENT.set(previous);
+        result
+    }
+
+    pub(crate) fn id(&self) -> GroupId {
+        self.0.id
     }
 
     pub(super) fn share(&self) -> u32 {
@@ -70,11 +86,8 @@ impl Group {
     }
 
     pub(super) fn disk_limit(&self) -> Option<usize> {
-        self.0.disk_limit.get()
-    }
-
-    pub(super) fn served_until(&self) -> &Cell<u64> {
-        &self.0.served_until
+        let limit = self.0.disk_limit.load(Relaxed);
+        (limit > 0).then_some(limit)
     }
 }
 

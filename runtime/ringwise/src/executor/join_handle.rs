@@ -31,7 +31,7 @@ type Shared<T> = WakerCell<Header, StageLock<T>>;
 type StageLock<T> = AssertUnwindSafe<SpinMutex<Stage<T>, YieldThread>>;
 
 /// Lets the holder of a lock run, in case it shares the CPU.
-struct YieldThread;
+pub(crate) struct YieldThread;
 
 impl spin::RelaxStrategy for YieldThread {
     fn relax() {
@@ -173,11 +173,6 @@ impl<T> Completion<T> {
 
     fn is_aborted(&self) -> bool {
         self.shared.header().is_aborted.load(Ordering::Acquire)
-    }
-
-    /// Returns whether the handle has been dropped.
-    pub(crate) fn is_abandoned(&self) -> bool {
-        matches!(*self.shared.body().lock(), Stage::Abandoned)
     }
 
     pub(crate) fn finish(&mut self, result: Result<T, JoinError>) {

@@ -1,5 +1,6 @@
 //! The handle through which a task uses the executor of its core.
 
+use super::calls::{CallCounts, SlowCall};
 use super::cooperation::Cooperation;
 use super::entered::Entered;
 use super::fs::FileQueue;
@@ -17,7 +18,7 @@ use super::timers::Timers;
 use super::udp::UdpQueue;
 use machine::{ConnId, Context, CoreId, Instant, Now, Rng, RuntimeStatus, ShardInfo, Ticket, WorkError};
 use reactor::clock;
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
@@ -75,6 +76,12 @@ pub(crate) struct Shared {
     pub(crate) rng: RefCell<Rng>,
     pub(super) run_queue: Rc<RunQueue>,
     pub(crate) cooperation: Cooperation,
+    pub(crate) call_counts: CallCounts,
+    pub(super) slow_call: SlowCall,
+    /// The number of this core's unanswered calls for which a shutdown waits.
+    pub(crate) awaited_calls: Cell<usize>,
+    /// A task of a group adds the time that it has used outside of the group's turn. The group is charged for it after the poll.
+    pub(crate) borrowed_nanos: Cell<u64>,
     pub(super) timers: Timers,
     pub(crate) sockets: Requests,
     pub(crate) files: FileQueue,
@@ -87,7 +94,7 @@ pub(crate) struct Shared {
     now: Cell<Option<Now>>,
     last_serial: Cell<u64>,
     /// The values that higher layers keep on this core, one of each type.
-    attachments: RefCell<Vec<Rc<dyn Any>>>,
+    attachments: RefCell<Vec<(TypeId, Rc<dyn Any>)>>,
 }
 
 impl std::ops::Deref for LocalCore {
@@ -230,12 +237,13 @@ impl LocalCore {
         self.last_serial.get()
     }
 
-    pub(crate) fn attach(&self, value: Rc<impl Any>) {
-        self.attachments.borrow_mut().push(value);
+    pub(crate) fn attach<T: Any>(&self, value: Rc<T>) {
+        self.attachments.borrow_mut().push((TypeId::of::<T>(), value));
     }
 
+    #[inline]
     pub(crate) fn attachment<T: Any>(&self) -> Option<Rc<T>> {
-        self.attachments.borrow().iter().find_map(|value| value.clone().downcast().ok())
+        self.attachments.borrow().iter().find(|(id, _)| *id == TypeId::of::<T>())?.1.clone().downcast().ok()
     }
 
     #[track_caller]
@@ -261,6 +269,10 @@ impl LocalCore {
             ),
             cooperation: Cooperation::default(),
             timers: Timers::new(cx.now()),
+            call_counts: CallCounts::default(),
+            slow_call: SlowCall::default(),
+            awaited_calls: Cell::new(0),
+            borrowed_nanos: Cell::new(0),
             sockets: Requests::default(),
             files: FileQueue::default(),
             udp: UdpQueue::default(),
@@ -290,7 +302,7 @@ impl LocalCore {
 
     /// Removes the latest attachment, which may need the earlier ones.
     pub(super) fn detach_last(&self) -> Option<Rc<dyn Any>> {
-        self.attachments.borrow_mut().pop()
+        self.attachments.borrow_mut().pop().map(|(_, value)| value)
     }
 
     pub(super) fn begin_shutdown(&self, deadline: Instant) {

@@ -51,8 +51,12 @@ impl ShutdownWatchers {
         !tasks.is_empty() && tasks.remove(&task).is_some()
     }
 
-    /// Returns the tasks for which a shutdown must wait now. They may include cancelled tasks.
-    pub(super) fn awaited(&self, process: &Process) -> Vec<Key> {
+    /// Visits the tasks for which a shutdown must wait now. They may include cancelled tasks.
+    pub(super) fn with_awaited<R>(
+        &self,
+        process: &Process,
+        visit: impl FnOnce(&mut dyn Iterator<Item = Key>) -> R,
+    ) -> R {
         let is_awaited = |watch: &Watch| match watch {
             Watch::Shutdown | Watch::Received => true,
             Watch::Signals(signals) => {
@@ -61,6 +65,6 @@ impl ShutdownWatchers {
             // The task may be cleaning up meanwhile. It gets as much time as the main task, if there is one.
             Watch::SecondSignal => !process.has_main(),
         };
-        self.tasks.borrow().iter().filter_map(|(task, watch)| is_awaited(watch).then_some(*task)).collect()
+        visit(&mut self.tasks.borrow().iter().filter_map(|(task, watch)| is_awaited(watch).then_some(*task)))
     }
 }

@@ -43,6 +43,8 @@ pub(crate) enum Name {
     Shared(Rc<str>),
     /// The place in the program at which the task was spawned.
     SpawnedAt(&'static Location<'static>),
+    /// The place in the program at which shards were called, started or stopped.
+    CallAt(&'static Location<'static>),
 }
 
 /// The part of a task that any thread may use.
@@ -107,10 +109,11 @@ impl Display for Name {
         match self {
             Self::Fixed(name) => f.write_str(name),
             Self::Shared(name) => f.write_str(name),
-            Self::SpawnedAt(place) => match library_module(place) {
-                Some(module) => write!(f, "a task of the runtime ({module})"),
-                None => write!(f, "the task spawned at {place}"),
-            },
+            Self::SpawnedAt(place) | Self::CallAt(place) if let Some(module) = library_module(place) => {
+                write!(f, "a task of the runtime ({module})")
+            }
+            Self::SpawnedAt(place) => write!(f, "the task spawned at {place}"),
+            Self::CallAt(place) => write!(f, "the call of a shard at {place}"),
         }
     }
 }

@@ -41,6 +41,14 @@ impl<T> WaitList<T> {
         self.count.get() == 0
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.count.get()
+    }
+
+    pub(super) fn count(&self, matches: impl Fn(&T) -> bool) -> usize {
+        self.requests.borrow().iter().filter(|(_, request)| request.as_ref().is_some_and(&matches)).count()
+    }
+
     fn withdraw(&self, serial: u64) -> Option<T> {
         let mut requests = self.requests.borrow_mut();
         let index = requests.binary_search_by_key(&serial, |(serial, _)| *serial).ok()?;

@@ -74,6 +74,17 @@ impl File {
         if length == 0 { Ok(()) } else { file.access(FileAccess::Allocate(length)).await.map(drop) }
     }
 
+    /// Releases the disk space of `length` bytes from an offset (`FALLOC_FL_PUNCH_HOLE`). They then read as zeros, and the file's length
+    /// does not change. Only whole blocks of the file system are released. Like a write, the change needs a sync.
+    ///
+    /// # Errors
+    /// Fails with `Unsupported` on a file system that has no holes.
+    pub async fn punch_hole(&self, offset: u64, length: u64) -> io::Result<()> {
+        let end = offset.saturating_add(length);
+        let file = self.for_writing(end, 0).await?;
+        if length == 0 { Ok(()) } else { file.access(FileAccess::PunchHole(offset..end)).await.map(drop) }
+    }
+
     /// Flushes the file, and makes its contents durable, including the completed writes at offsets (`fdatasync`). Its name needs
     /// [`sync_dir`](super::sync_dir).
     ///

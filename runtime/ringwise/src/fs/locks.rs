@@ -11,8 +11,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Advisory locks on a whole file or directory (`flock`), with the names of `std::fs::File`. They exclude every other `File`, even of the
 /// same task, but do not prevent reads and writes.
 ///
-/// A lock ends when its process dies, or once its file is dropped and has no request in flight, not even a cancelled one. A further call
-/// replaces the lock, and leaves none if it fails. If you drop a future, the file may still get the lock.
+/// A lock ends when its process dies, or once its file is dropped and has no request in flight, not even a cancelled one. Another core
+/// can take it as soon as `drop` has returned. A further call replaces the lock, and leaves none if it fails. If you drop a future, the file may still get the lock.
 impl File {
     /// Takes an exclusive lock, or fails with `WouldBlock` if another file holds any lock.
     pub async fn try_lock(&self) -> io::Result<()> {

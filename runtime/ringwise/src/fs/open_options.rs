@@ -2,7 +2,8 @@
 
 use super::file::File;
 use machine::file_io::OpenFlags;
-use std::io;
+use machine::file_io::custom_flags::{O_APPEND, O_DIRECT, O_TRUNC};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 /// The options with which a [`File`] is opened. They have the same meanings as in `std::fs::OpenOptions`.
@@ -78,13 +79,36 @@ impl OpenOptions {
 
     /// Bypasses the page cache (`O_DIRECT`). Use [`File::read_aligned_at`] and [`File::write_aligned_at`], because the other reads and
     /// writes then fail with `InvalidInput`. So does opening, on a file system without direct I/O. Writes still need a sync.
+    ///
+    /// It cannot be combined with [`append`](Self::append), because file systems such as XFS let direct appends overwrite each other.
     pub fn direct(&mut self, direct: bool) -> &mut Self {
         self.0.direct = direct;
         self
     }
 
+    /// Sets further flags of open(2), such as `libc::O_DSYNC` or `libc::O_NOFOLLOW`. The bits of the access mode are ignored.
+    ///
+    /// The simulator follows `O_SYNC`, `O_DSYNC`, `O_DIRECTORY` and the flags that have their own methods here. It refuses `O_PATH` and
+    /// `O_TMPFILE` with `Unsupported`. The other flags make no difference there.
+    pub fn custom_flags(&mut self, flags: i32) -> &mut Self {
+        self.0.custom = flags;
+        self
+    }
+
     /// Opens a file. Fails with `InvalidInput` if the options contradict each other.
     pub async fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
-        File::open_with(path.as_ref(), self.0).await
+        let mut flags = self.0;
+        flags.direct |= flags.has(O_DIRECT);
+        // Unlike the method, the flag does not allow writes, and does not exclude `truncate`.
+        if flags.write && flags.has(O_APPEND) {
+            flags.append = true;
+            flags.custom |= if std::mem::take(&mut flags.truncate) { O_TRUNC } else { 0 };
+        }
+        if flags.append && flags.direct {
+            let message = "a file cannot both append and use direct I/O, because its writes could overwrite each other: \
+                           open it with `write`, and choose the offsets yourself";
+            return Err(io::Error::new(ErrorKind::InvalidInput, message));
+        }
+        File::open_with(path.as_ref(), flags).await
     }
 }

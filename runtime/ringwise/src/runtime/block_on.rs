@@ -2,16 +2,22 @@
 
 use super::Runtime;
 use super::tasks::die_if_interrupted;
+use crate::executor::service::TaskService;
 use crate::executor::{LocalCore, Program, join_handle, main_task};
 use machine::Service;
 use reactor::{ExitError, Owner, Signals, fatal};
 use std::panic::resume_unwind;
 
-/// The service that runs a plain future. With the feature `http`, it is an app without routes, so that every task can use `app::Core`.
+/// The service that runs a plain future on real cores.
+#[cfg(feature = "http")]
+pub(super) type MainService = TaskService<crate::app::OnDemand>;
+#[cfg(not(feature = "http"))]
+pub(super) type MainService = TaskService;
+/// The service of a simulated test. With the feature `http`, it is an app without routes, so that the test can use tables.
 #[cfg(feature = "http")]
 pub(crate) type PlainService = crate::app::AppService;
 #[cfg(not(feature = "http"))]
-pub(crate) type PlainService = crate::executor::service::TaskService;
+pub(crate) type PlainService = TaskService;
 pub(crate) type PlainConfig = <PlainService as Service>::Config;
 
 impl<C> Runtime<C> {

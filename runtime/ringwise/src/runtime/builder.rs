@@ -1,9 +1,11 @@
 //! Starts a runtime that runs only tasks, from synchronous code.
 
-use super::block_on::{PlainConfig, PlainService};
+use super::block_on::MainService;
 use super::{APP, Runtime};
 use crate::background::Background;
+use crate::executor::Setup;
 use reactor::ExitError;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Starts a core for each CPU, runs a future on the calling thread, and returns its output. See the [guide](crate::guide::tasks).
@@ -39,6 +41,7 @@ pub struct Builder {
     cores: Option<u16>,
     is_pinned: bool,
     shutdown_timeout: Option<Duration>,
+    metrics: Option<SocketAddr>,
     #[cfg(feature = "tls")]
     tls: Option<tls::TlsConfig>,
 }
@@ -68,6 +71,11 @@ impl Builder {
         Self { shutdown_timeout: Some(timeout), ..self }
     }
 
+    /// Serves the [metrics](crate::guide::deploying#logs-and-metrics) of all cores at this address, like [`Runtime::metrics`].
+    pub fn metrics(self, at: SocketAddr) -> Self {
+        Self { metrics: Some(at), ..self }
+    }
+
     /// Sets the certificates of [`bind_tls`](crate::net::TcpListener::bind_tls) and [`connect_tls`](crate::net::TcpStream::connect_tls),
     /// like [`Runtime::tls`].
     #[cfg(feature = "tls")]
@@ -84,7 +92,8 @@ impl Builder {
             return Err(ExitError::misuse("a runtime needs at least one core"));
         }
         let cpus = reactor::allowed_cores().into_iter().cycle().take(self.cores.map_or(0, usize::from));
-        let mut runtime = Runtime::new(PlainConfig::default()).cores(cpus);
+        let mut runtime = Runtime::new(Setup::default()).cores(cpus);
+        runtime.metrics = self.metrics;
         runtime.pins_tasks = self.is_pinned;
         runtime.settings.pinned = self.is_pinned;
         if let Some(timeout) = self.shutdown_timeout {
@@ -94,7 +103,7 @@ impl Builder {
         if let Some(config) = self.tls {
             runtime = runtime.tls(config);
         }
-        runtime.block_on_as::<PlainService, F>(APP, future)
+        runtime.block_on_as::<MainService, F>(APP, future)
     }
 
     /// Starts the cores on new threads, and returns once they run. See the [guide](crate::guide::background).

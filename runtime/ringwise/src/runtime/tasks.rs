@@ -12,6 +12,7 @@ impl<C> Runtime<C> {
     {
         // The threads and programs that a task starts would inherit the one CPU of a pinned core.
         self.settings.pinned &= self.pins_tasks || !self.settings.cores.is_empty();
+        self.settings.spins_for_answers = true;
         let (process, signals) = Process::real();
         self.settings.config.setup().process = Some(process.clone());
         C::prepare(&mut self.settings)?;

@@ -1,129 +1,262 @@
 //! One call: its closure on the way to the shard, its result on the way back, and the future that awaits it.
+//!
+//! All three share one allocation, the [`Slot`]. It travels both ways, so normally only the caller's core allocates and frees it.
 
+use super::hub::Hub;
 use super::layout::SetId;
-use crate::executor::BoxFuture;
-use crate::executor::join_handle::{self, Completion, JoinError, JoinHandle, catch};
+use crate::executor::calls::Place;
+use crate::executor::group::Group;
+use crate::executor::join_handle::{self, JoinError, JoinHandle, YieldThread, catch};
+use crate::executor::{BoxFuture, LocalCore};
+use crate::sync::yielding::poll_cooperatively;
 use prefetch_index::prefetch_index;
+use spin::mutex::SpinMutex;
 use std::any::Any;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::marker::PhantomData;
-use std::panic::resume_unwind;
-use std::pin::{Pin, pin};
+use std::panic::{RefUnwindSafe, UnwindSafe, resume_unwind};
+use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
-use std::{fmt, slice};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::{fmt, mem, ptr, slice};
 
 /// The result of a call or a stop of [shards](super::Sharded). It borrows nothing, so a task can make several calls before it awaits them.
 #[must_use = "await the call: a dropped one may be withdrawn, and its error is lost"]
-pub struct Call<R>(pub(super) JoinHandle<io::Result<R>>);
+pub struct Call<R>(Source<R>);
 
-/// A call on its way to the shard or back.
-pub(super) struct Envelope {
+enum Source<R> {
+    Shard(Answer<R>),
+    Task(JoinHandle<io::Result<R>>),
+}
+
+/// The caller's side of a slot. Dropping it before the answer abandons the call.
+struct Answer<R> {
+    slot: Arc<Lock<Slot<R, dyn Send>>>,
+    /// Whether the next poll may be able to start the call itself.
+    may_start: bool,
+    is_taken: bool,
+}
+
+/// Where a call goes, and where it comes from.
+#[derive(Clone, Copy)]
+pub(super) struct Address {
     pub(super) set: SetId,
     pub(super) partition: usize,
-    /// The weight of the call in the bound of its lane.
+    pub(super) place: Place,
+    /// The weight of the call in the bounds on calls.
     pub(super) bytes: usize,
-    pub(super) content: Box<dyn Content>,
 }
 
-/// The closure, and later its result. The same allocation travels both ways, so only the caller's core allocates and frees it.
-pub(super) trait Content: Send {
-    /// Returns the future that runs the closure, and stores its result.
-    fn start(self: Box<Self>, shard: Rc<dyn Any>) -> BoxFuture<Box<dyn Content>>;
-    /// Passes the result to the caller. If there is none, the caller learns that the shards have stopped.
-    fn finish(self: Box<Self>);
-    /// Returns whether the caller has dropped its future.
-    fn is_abandoned(&self) -> bool;
-    /// Starts to fetch the allocation from the cache of the other core. Waiting for one after the other would take most of a call's time.
-    fn prefetch(&self) {}
+/// A call on its way to the shard or back. Dropping it answers the caller, who learns that the shards have stopped if there is no result.
+pub(super) struct Envelope {
+    pub(super) address: Address,
+    pub(super) group: Option<Group>,
+    /// `None` during the start, and after [`release`](Self::release).
+    slot: Option<Arc<dyn Content>>,
 }
 
-/// Neighbours may be on different cores at the same time, so each has its own cache lines.
-#[repr(align(64))]
-struct Invocation<T, F, R> {
-    body: Option<F>,
-    result: Option<Result<io::Result<R>, JoinError>>,
-    completion: Completion<io::Result<R>>,
-    shard_type: PhantomData<fn(T)>,
+/// It is held for a few instructions, and never while the program's code runs.
+type Lock<T> = SpinMutex<T, YieldThread>;
+type Outcome<R> = Result<io::Result<R>, JoinError>;
+
+struct Slot<R, B: ?Sized> {
+    outcome: Option<Outcome<R>>,
+    is_answered: bool,
+    is_abandoned: bool,
+    caller: Option<Waker>,
+    /// The task of a call that has had to wait. It is woken when the call is abandoned.
+    runner: Option<Waker>,
+    body: B,
 }
 
-/// The reply to a call that was dropped while it ran. Its caller has already learned that from the dropped completion.
-pub(super) struct Cancelled;
+struct Body<T, F>(Option<F>, PhantomData<fn(T)>);
 
+/// A slot without its types.
+trait Content: Send + Sync {
+    /// Polls the closure once. Returns the slot again, and the rest of the call if it has to wait.
+    fn start(self: Arc<Self>, shard: Rc<dyn Any>) -> (Arc<dyn Content>, Option<BoxFuture<()>>);
+    fn refuse(&self, error: io::Error);
+    fn answer(&self);
+    fn is_abandoned(&self, runner: Option<&Waker>) -> bool;
+    fn prefetch(&self);
+}
+
+#[inline]
 pub(super) fn new<T: 'static, R: Send + 'static>(
-    set: SetId,
-    partition: usize,
-    bytes: usize,
+    address: Address,
+    is_local: bool,
     body: impl AsyncFnOnce(&T) -> io::Result<R> + Send + 'static,
 ) -> (Envelope, Call<R>) {
-    let (completion, handle) = join_handle::channel();
-    let content =
-        Box::new(Invocation { body: Some(body), result: None, completion, shard_type: PhantomData });
-    (Envelope { set, partition, bytes, content }, Call(handle))
+    let body = Body(Some(body), PhantomData);
+    let slot =
+        Slot { outcome: None, is_answered: false, is_abandoned: false, caller: None, runner: None, body };
+    let slot = Arc::new(Lock::new(slot));
+    let envelope = Envelope { address, group: Group::current(), slot: Some(slot.clone()) };
+    (envelope, Call(Source::Shard(Answer { slot, may_start: is_local, is_taken: false })))
 }
 
-impl<T: 'static, F, R: Send + 'static> Content for Invocation<T, F, R>
+impl<T: 'static, F, R: Send + 'static> Content for Lock<Slot<R, Body<T, F>>>
 where
     F: AsyncFnOnce(&T) -> io::Result<R> + Send + 'static,
 {
-    fn start(mut self: Box<Self>, shard: Rc<dyn Any>) -> BoxFuture<Box<dyn Content>> {
-        Box::pin(async move {
-            let shard = shard.downcast_ref().expect("a handle has the type of its shards");
-            let body = &mut self.body;
-            let result = {
-                // The closure is called within the future, because it may panic before it returns its own future.
-                let mut future = pin!(async { body.take().expect("a call starts only once")(shard).await });
-                poll_fn(|cx| catch(|| future.as_mut().poll(cx))?.map(Ok)).await
-            };
-            self.result = Some(result);
-            self as Box<dyn Content>
-        })
+    fn start(self: Arc<Self>, shard: Rc<dyn Any>) -> (Arc<dyn Content>, Option<BoxFuture<()>>) {
+        let body = self.lock().body.0.take().expect("a call starts only once");
+        // The closure is called within the future, because it may panic before it returns its own future.
+        let mut future = Box::pin(async move {
+            body(shard.downcast_ref().expect("a handle has the type of its shards")).await
+        });
+        let mut poll = move |cx: &mut Context<'_>| catch(|| future.as_mut().poll(cx))?.map(Ok);
+        // A call that waits gets a real waker from the first poll of its task.
+        if let Poll::Ready(outcome) = poll(&mut Context::from_waker(Waker::noop())) {
+            self.lock().outcome = Some(outcome);
+            return (self, None);
+        }
+        let slot = self.clone();
+        let rest = poll_fn(move |cx| poll(cx).map(|outcome| slot.lock().outcome = Some(outcome)));
+        (self, Some(Box::pin(rest)))
     }
 
-    fn finish(self: Box<Self>) {
-        let Self { result, mut completion, .. } = *self;
-        result.into_iter().for_each(|result| completion.finish(result));
+    fn refuse(&self, error: io::Error) {
+        self.lock().outcome = Some(Ok(Err(error)));
     }
 
-    fn is_abandoned(&self) -> bool {
-        self.completion.is_abandoned()
+    fn answer(&self) {
+        let mut slot = self.lock();
+        slot.is_answered = true;
+        let (caller, _unstarted) = (slot.caller.take(), slot.body.0.take());
+        drop(slot);
+        caller.into_iter().for_each(Waker::wake);
+    }
+
+    fn is_abandoned(&self, runner: Option<&Waker>) -> bool {
+        let mut slot = self.lock();
+        if slot.runner.is_none() {
+            slot.runner = runner.cloned();
+        }
+        slot.is_abandoned
     }
 
     fn prefetch(&self) {
-        prefetch_index(slice::from_ref(&self.body), 0);
-        prefetch_index(slice::from_ref(&self.result), 0);
-        prefetch_index(slice::from_ref(&self.completion), 0);
+        // The second index is the end of the slot, which is usually on another cache line.
+        (0..2).for_each(|index| prefetch_index(slice::from_ref(self), index));
     }
 }
 
-impl Content for Cancelled {
-    fn start(self: Box<Self>, _: Rc<dyn Any>) -> BoxFuture<Box<dyn Content>> {
-        unreachable!("a reply is not started")
+impl Envelope {
+    /// Polls the closure once, and returns the rest of the call if it has to wait. Neither step passes a panic on.
+    #[inline]
+    pub(super) fn start(&mut self, shard: Rc<dyn Any>) -> Option<BoxFuture<()>> {
+        let (slot, rest) = self.slot.take().expect("the call has a slot").start(shard);
+        self.slot = Some(slot);
+        rest
     }
 
-    fn finish(self: Box<Self>) {}
+    pub(super) fn refuse(&self, error: io::Error) {
+        self.content().refuse(error);
+    }
 
-    fn is_abandoned(&self) -> bool {
-        true
+    /// Returns whether the caller has dropped its future. If it does so later, that wakes `runner`.
+    pub(super) fn is_abandoned(&self, runner: Option<&Waker>) -> bool {
+        self.content().is_abandoned(runner)
+    }
+
+    /// Starts to fetch the slot from the cache of the other core. Waiting for one after the other would take most of a call's time.
+    pub(super) fn prefetch(&self) {
+        self.content().prefetch();
+    }
+
+    #[inline]
+    pub(super) fn has_slot(&self, slot: *const ()) -> bool {
+        ptr::addr_eq(self.content(), slot)
+    }
+
+    /// Drops the envelope without an answer, because the caller takes the result itself.
+    #[inline]
+    pub(super) fn release(mut self) {
+        self.slot = None;
+    }
+
+    #[inline]
+    fn content(&self) -> &dyn Content {
+        self.slot.as_deref().expect("the call has a slot")
+    }
+}
+
+impl Drop for Envelope {
+    #[inline]
+    fn drop(&mut self) {
+        self.slot.iter().for_each(|slot| slot.answer());
+    }
+}
+
+impl<R> Answer<R> {
+    #[inline]
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<R>> {
+        // A loop of calls that end at once must still yield.
+        let has_run =
+            mem::take(&mut self.may_start) && ready!(poll_cooperatively(cx, |_| Poll::Ready(self.run())));
+        let mut slot = self.slot.lock();
+        if !has_run && !slot.is_answered {
+            slot.caller.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+            return Poll::Pending;
+        }
+        let outcome = slot.outcome.take();
+        drop(slot);
+        self.is_taken = true;
+        Poll::Ready(outcome.map_or_else(|| Err(stopped()), pass_on))
+    }
+
+    /// Starts the call if it is the next one of this core. Returns whether it has ended.
+    #[inline]
+    fn run(&self) -> bool {
+        let slot = Arc::as_ptr(&self.slot).cast();
+        LocalCore::try_current().is_some_and(|core| Hub::of(&core).run_for_caller(&core, slot))
+    }
+}
+
+impl<R> Drop for Answer<R> {
+    #[inline]
+    fn drop(&mut self) {
+        if !self.is_taken {
+            let mut slot = self.slot.lock();
+            slot.is_abandoned = true;
+            let (runner, _caller) = (slot.runner.take(), slot.caller.take());
+            drop(slot);
+            runner.into_iter().for_each(Waker::wake);
+        }
     }
 }
 
 impl<R> Call<R> {
+    pub(super) fn of_task(task: JoinHandle<io::Result<R>>) -> Self {
+        Self(Source::Task(task))
+    }
+
+    #[cold]
     pub(super) fn failed(error: io::Error) -> Self {
         let (completion, handle) = join_handle::channel();
         completion.call(|| Err(error));
-        Self(handle)
+        Self::of_task(handle)
     }
 }
 
 impl<R> Future for Call<R> {
     type Output = io::Result<R>;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map(pass_on)
+        match &mut self.0 {
+            Source::Shard(answer) => answer.poll(cx),
+            Source::Task(task) => Pin::new(task).poll(cx).map(pass_on),
+        }
     }
 }
+
+// A panic cannot leave a slot half changed.
+impl<R> UnwindSafe for Call<R> {}
+impl<R> RefUnwindSafe for Call<R> {}
 
 impl<R> fmt::Debug for Call<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -132,7 +265,8 @@ impl<R> fmt::Debug for Call<R> {
 }
 
 /// Returns the result of work on a shard, or resumes its panic.
-pub(super) fn pass_on<R>(outcome: Result<io::Result<R>, JoinError>) -> io::Result<R> {
+#[inline]
+pub(super) fn pass_on<R>(outcome: Outcome<R>) -> io::Result<R> {
     match outcome {
         Ok(result) => result,
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),

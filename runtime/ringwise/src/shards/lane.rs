@@ -4,6 +4,7 @@
 //! other cannot deadlock on this bound.
 
 use super::call::Envelope;
+use super::layout::SetId;
 use crate::executor::jobs::JOB_BYTES;
 use std::collections::VecDeque;
 use std::mem;
@@ -19,7 +20,7 @@ const SPARE_CAPACITY_MAX: usize = 128;
 #[derive(Default)]
 pub(super) struct Lane {
     next: Bundle,
-    spares: Vec<Vec<Envelope>>,
+    spares: Vec<VecDeque<Envelope>>,
     unstarted_bytes: usize,
     /// The calls that the bound holds back, in order.
     held: VecDeque<Envelope>,
@@ -30,21 +31,30 @@ pub(super) struct Lane {
 /// Everything that one core sends to another in a turn.
 #[derive(Default)]
 pub(super) struct Bundle {
-    pub(super) calls: Vec<Envelope>,
-    pub(super) replies: Vec<Envelope>,
+    pub(super) calls: VecDeque<Envelope>,
+    pub(super) replies: VecDeque<Envelope>,
     /// The bytes of the receiver's calls that have started since the last bundle.
     pub(super) started_bytes: usize,
 }
 
 impl Lane {
+    /// Returns false if the call is held back.
     #[inline]
-    pub(super) fn push_call(&mut self, call: Envelope) {
-        if self.unstarted_bytes < UNSTARTED_BYTES_MAX {
-            self.unstarted_bytes += call.bytes;
+    pub(super) fn push_call(&mut self, call: Envelope) -> bool {
+        let has_room = self.unstarted_bytes < UNSTARTED_BYTES_MAX;
+        if has_room {
+            self.unstarted_bytes += call.address.bytes;
             push(&mut self.next.calls, call, &mut self.spares);
         } else {
             self.held.push_back(call);
         }
+        has_room
+    }
+
+    /// Takes the first call of the lane to this core itself.
+    #[inline]
+    pub(super) fn pop_call_if(&mut self, matches: impl FnOnce(&mut Envelope) -> bool) -> Option<Envelope> {
+        self.next.calls.pop_front_if(matches)
     }
 
     #[inline]
@@ -53,7 +63,7 @@ impl Lane {
     }
 
     /// Keeps the emptied vectors of a received bundle for later ones.
-    pub(super) fn reuse(&mut self, vectors: [Vec<Envelope>; 2]) {
+    pub(super) fn reuse(&mut self, vectors: [VecDeque<Envelope>; 2]) {
         let kept = vectors.into_iter().filter(|vector| (1..=SPARE_CAPACITY_MAX).contains(&vector.capacity()));
         self.spares.extend(kept.take(SPARES_MAX - self.spares.len()));
     }
@@ -65,6 +75,7 @@ impl Lane {
     }
 
     /// Lets held calls go, because calls of this core have started on the other core.
+    #[inline]
     pub(super) fn on_started(&mut self, bytes: usize) {
         self.unstarted_bytes -= bytes;
         while let Some(call) = self.held.pop_front_if(|_| self.unstarted_bytes < UNSTARTED_BYTES_MAX) {
@@ -75,13 +86,13 @@ impl Lane {
 
     /// Removes the held calls that nobody awaits, whenever the queue has doubled. Calls that time out therefore cannot pile up while the
     /// other core is stuck.
-    #[inline]
     pub(super) fn take_abandoned(&mut self) -> VecDeque<Envelope> {
         if self.held.len() <= 2 * self.held_after_sweep {
             return VecDeque::new();
         }
         let abandoned;
-        (abandoned, self.held) = self.held.drain(..).partition(|call| call.content.is_abandoned());
+        let may_withdraw = |call: &Envelope| call.address.set != SetId::CORES && call.is_abandoned(None);
+        (abandoned, self.held) = self.held.drain(..).partition(may_withdraw);
         self.held_after_sweep = self.held.len();
         abandoned
     }
@@ -98,16 +109,16 @@ impl Lane {
 }
 
 #[inline]
-fn push(envelopes: &mut Vec<Envelope>, envelope: Envelope, spares: &mut Vec<Vec<Envelope>>) {
+fn push(envelopes: &mut VecDeque<Envelope>, envelope: Envelope, spares: &mut Vec<VecDeque<Envelope>>) {
     if envelopes.capacity() == 0 {
         *envelopes = spares.pop().unwrap_or_default();
     }
-    envelopes.push(envelope);
+    envelopes.push_back(envelope);
 }
 
 impl Bundle {
     /// Returns its weight in the back-pressure between cores.
     pub(super) fn bytes(&self) -> usize {
-        self.calls.iter().map(|call| call.bytes).sum::<usize>() + (1 + self.replies.len()) * JOB_BYTES
+        self.calls.iter().map(|call| call.address.bytes).sum::<usize>() + (1 + self.replies.len()) * JOB_BYTES
     }
 }

@@ -13,6 +13,11 @@ const PARTITIONS_MAX: usize = 65_536;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SetId(u64);
 
+impl SetId {
+    /// Every core has one shard of this set, which has no state and never stops. Its calls are never withdrawn, and a shutdown waits for them.
+    pub(super) const CORES: Self = Self(0);
+}
+
 /// The facts about a set of shards that all its handles share.
 pub(super) struct Layout {
     pub(super) id: SetId,
@@ -53,7 +58,7 @@ impl Layout {
     }
 
     fn new(owners: Box<[CoreId]>, ring: Option<Ring>) -> Self {
-        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        static NEXT_ID: AtomicU64 = AtomicU64::new(SetId::CORES.0 + 1);
         let id = SetId(NEXT_ID.fetch_add(1, Ordering::Relaxed));
         Self { id, owners, ring, is_stopping: AtomicBool::new(false) }
     }

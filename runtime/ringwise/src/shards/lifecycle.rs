@@ -3,12 +3,15 @@
 use super::call::{pass_on, stopped};
 use super::hub::Hub;
 use super::layout::{Layout, SetId};
+use crate::executor::calls::Place;
 use crate::executor::join_handle::{self, JoinError, await_each};
-use crate::executor::{LocalCore, Name, Operation};
-use crate::task::{JoinHandle, cores, spawn_on};
+use crate::executor::{LocalCore, Name, Operation, Task};
+use crate::task::{JoinHandle, cores};
 use machine::CoreId;
+use std::convert::identity;
 use std::future::poll_fn;
 use std::io;
+use std::panic::Location;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +29,7 @@ struct Rollback(Option<Arc<Starts>>, SetId);
 
 pub(super) async fn start<T: 'static>(
     layout: Layout,
+    place: Place,
     start: impl AsyncFnOnce(usize) -> io::Result<T> + Clone + Send + 'static,
 ) -> io::Result<Arc<Layout>> {
     let set = layout.id;
@@ -35,7 +39,7 @@ pub(super) async fn start<T: 'static>(
     // No start runs before this task waits, so a failure finds all handles.
     for (partition, owner) in layout.owners.iter().enumerate() {
         let (start, own_starts) = (start.clone(), starts.clone());
-        starts.tasks().push(spawn_on(*owner, async move || {
+        starts.tasks().push(task_on(*owner, place, identity, async move || {
             let rollback = Rollback(Some(own_starts), set);
             let shard = Rc::new(start(partition).await?);
             local_hub().members.add_shard(set, partition, shard);
@@ -62,6 +66,7 @@ pub(super) fn stop<T: 'static>(
     finish: impl AsyncFnOnce(&T) -> io::Result<()> + Clone + Send + 'static,
 ) -> JoinHandle<io::Result<()>> {
     let was_stopping = layout.is_stopping.swap(true, Ordering::Relaxed);
+    let place = Location::caller();
     LocalCore::current().spawn_work(async move {
         let set = layout.id;
         if was_stopping || !wait_for_calls(set).await {
@@ -69,7 +74,7 @@ pub(super) fn stop<T: 'static>(
         }
         let stops = layout.owners.iter().enumerate().map(|(partition, owner)| {
             let finish = finish.clone();
-            work_on(*owner, async move || {
+            work_on(*owner, place, async move || {
                 let shard = local_hub().members.take_shard(set, partition).ok_or_else(stopped)?;
                 finish(shard.downcast_ref().expect("a handle has the type of its shards")).await
             })
@@ -104,16 +109,32 @@ fn remove(set: SetId) -> impl Future {
 fn on_each_core<R: Send + 'static>(
     task: impl AsyncFnOnce(Rc<Hub>) -> R + Copy + Send + 'static,
 ) -> impl Future<Output = Vec<Option<R>>> {
-    let tasks = cores().map(|core| work_on(core, async move || task(local_hub()).await)).collect();
+    let tasks = cores()
+        .map(|core| work_on(core, Location::caller(), async move || task(local_hub()).await))
+        .collect();
     async { await_each(tasks).await.into_iter().map(Result::ok).collect() }
 }
 
-/// Like `spawn_on`, for a task that the end of `main` does not cancel. That end may reach a core after a stop has begun on another.
-fn work_on<R: Send + 'static>(core: CoreId, task: impl AsyncFnOnce() -> R + Send + 'static) -> JoinHandle<R> {
+/// Like [`task_on`], for a task that the end of `main` does not cancel. That end may reach a core after a stop has begun on another.
+fn work_on<R: Send + 'static>(
+    core: CoreId,
+    place: Place,
+    task: impl AsyncFnOnce() -> R + Send + 'static,
+) -> JoinHandle<R> {
+    task_on(core, place, Task::into_work, task)
+}
+
+/// Like `spawn_on`. A warning names the task after `place`.
+fn task_on<R: Send + 'static>(
+    core: CoreId,
+    place: Place,
+    adapt: fn(Task) -> Task,
+    task: impl AsyncFnOnce() -> R + Send + 'static,
+) -> JoinHandle<R> {
     let (completion, handle) = join_handle::channel();
     LocalCore::current().run_on(core, move |there| {
-        let task = completion.into_task(async { task().await }).into_work();
-        there.queue(Operation::Spawn(task.named(Name::Fixed("the start or stop of shards"))));
+        let task = completion.into_task(async { task().await }).named(Name::CallAt(place));
+        there.queue(Operation::Spawn(adapt(task)));
     });
     handle
 }

@@ -1,6 +1,9 @@
 //! One core's part of each set of shards: the shards that it owns, and the count of the calls that it has made.
 
+use super::call::Address;
 use super::layout::{Layout, SetId};
+use crate::executor::calls::Place;
+use crate::executor::jobs::JOB_BYTES;
 use crate::executor::oneshot::{self, Sender};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -8,11 +11,19 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-#[derive(Default)]
+/// A started call is never interrupted, so the only way to bound the waiting calls whose callers have gone is to refuse new ones. That
+/// begins when those of one core weigh this much.
+const ABANDONED_BYTES_MAX: usize = 8192 * JOB_BYTES;
+/// Only the calls from a place to a shard that account for this much of them are refused. Other calls may be those that release them.
+const ABANDONED_BYTES_OF_SOURCE_MAX: usize = 16 * JOB_BYTES;
+
 pub(super) struct Members {
     sets: RefCell<BTreeMap<SetId, Member>>,
     /// The set whose call is being polled.
     pub(super) running: Cell<Option<SetId>>,
+    /// The weight of the waiting calls whose callers have gone, in total and by their source.
+    abandoned_bytes: Cell<usize>,
+    abandoned: RefCell<BTreeMap<(SetId, usize, Place), usize>>,
 }
 
 #[derive(Default)]
@@ -25,6 +36,16 @@ pub(super) struct Member {
 }
 
 impl Members {
+    pub(super) fn new() -> Self {
+        let cores = Member { shards: [(0, Rc::new(()) as Rc<dyn Any>)].into(), ..Member::default() };
+        Self {
+            sets: RefCell::new([(SetId::CORES, cores)].into()),
+            running: Cell::new(None),
+            abandoned_bytes: Cell::new(0),
+            abandoned: RefCell::default(),
+        }
+    }
+
     pub(super) fn add(&self, set: SetId) {
         self.sets.borrow_mut().insert(set, Member::default());
     }
@@ -40,7 +61,7 @@ impl Members {
     }
 
     #[inline]
-    pub(super) fn shard(&self, set: SetId, partition: usize) -> Option<Rc<dyn Any>> {
+    pub(super) fn shard(&self, Address { set, partition, .. }: Address) -> Option<Rc<dyn Any>> {
         self.with(set, |member| member.shards.get(&partition).cloned())?
     }
 
@@ -65,6 +86,35 @@ impl Members {
             member.unanswered -= 1;
             member.report_if_idle();
         });
+    }
+
+    /// Polls a call of this set. `poll` must not panic.
+    #[inline]
+    pub(super) fn run_call<R>(&self, set: SetId, poll: impl FnOnce() -> R) -> R {
+        self.running.set(Some(set));
+        let result = poll();
+        self.running.set(None);
+        result
+    }
+
+    /// Records that a waiting call has lost its caller, or that such a call has ended.
+    pub(super) fn count_abandoned(
+        &self,
+        Address { set, partition, place, bytes }: Address,
+        is_waiting: bool,
+    ) {
+        let change = |total: usize| if is_waiting { total + bytes } else { total - bytes };
+        self.abandoned_bytes.update(change);
+        let mut abandoned = self.abandoned.borrow_mut();
+        let source = (set, partition, place);
+        let of_source = change(abandoned.remove(&source).unwrap_or(0));
+        abandoned.extend((of_source > 0).then_some((source, of_source)));
+    }
+
+    #[inline]
+    pub(super) fn has_too_many_abandoned(&self, Address { set, partition, place, .. }: Address) -> bool {
+        self.abandoned_bytes.get() >= ABANDONED_BYTES_MAX
+            && self.abandoned.borrow().get(&(set, partition, place)) >= Some(&ABANDONED_BYTES_OF_SOURCE_MAX)
     }
 
     /// Waits until all calls of this core have been answered, and returns how many it has ever made.

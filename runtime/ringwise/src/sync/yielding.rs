@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 
 /// Polls an operation, unless the task must yield first. It has no limit on a thread that is not a core.
-pub(super) fn poll_cooperatively<T>(
+pub(crate) fn poll_cooperatively<T>(
     cx: &mut Context<'_>,
     poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
 ) -> Poll<T> {

@@ -69,6 +69,33 @@ fn block_on_frees_the_port_for_metrics() {
     }
 }
 
+#[ringwise::test(cores = 2)]
+async fn http_client_starts_on_demand_on_any_core() -> io::Result<()> {
+    let listener = ringwise::net::TcpListener::bind("127.0.0.1:0").await?;
+    let url = format!("http://{}/", listener.local_addr()?);
+    let fetch = spawn_on(CoreId(1), move || Core::current().fetch(ringwise::app::ClientRequest::get(url)));
+    let (mut client, _) = listener.accept().await?;
+    assert_eq!(client.next_line(100).await?.unwrap(), b"GET / HTTP/1.1");
+    client.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await?;
+    assert_eq!(fetch.await?.unwrap().status, 204);
+    assert_eq!(Core::current().call_all(|()| ringwise::task::current_core().0).await, [0, 1]);
+    let table = ringwise::app::Table::<u8>::new("table");
+    assert!(table.get(&Core::current(), "key").await.unwrap_err().to_string().contains("data directory"));
+    Ok(())
+}
+
+#[test]
+fn cluster_without_a_key_starts_only_if_plain_links_are_allowed() {
+    let runtime = || {
+        let at = ([127, 0, 0, 1], 0).into();
+        let links = ringwise::ClusterConfig { at, version: 1, nodes: Vec::new(), key: None };
+        Runtime::new(App::new()).cluster(ringwise::NodeId(0), links)
+    };
+    let error = runtime().block_on(async {}).unwrap_err();
+    assert!(error.status == 2 && error.sentence.contains("allow_plain_links"), "{error}");
+    runtime().allow_plain_links().block_on(async {}).unwrap();
+}
+
 #[test]
 fn main_returns_a_boxed_error() {
     #[ringwise::main(cores = 1)]

@@ -14,6 +14,8 @@ mod fs;
 #[cfg(feature = "http")]
 mod groups;
 #[cfg(feature = "http")]
+mod growth;
+#[cfg(feature = "http")]
 mod http_client;
 mod mistakes;
 #[cfg(feature = "http")]

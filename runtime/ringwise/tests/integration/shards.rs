@@ -36,6 +36,8 @@ macro_rules! everywhere {
     )*};
 }
 
+mod calls;
+
 /// Counts the values that exist.
 struct Alive(Arc<AtomicUsize>);
 
@@ -91,8 +93,9 @@ everywhere! {
 
     async fn shards_of_each_core_follow_the_ring() {
         let shards = Sharded::start_on_each_core(async |partition| Ok(partition)).await?;
+        let ring = state::ring::Ring::new(&Vec::from_iter(cores().map(|core| (NodeId(0), core))));
         for key in (0..30).map(|number| format!("key {number}")) {
-            let owner = Core::current().owner(&key);
+            let (_, owner) = ring.owner(state::hash::hash64(key.as_bytes(), 0)).unwrap();
             assert_eq!(shards.call(key, async |shard| Ok((*shard, this_core()))).await?, (owner.index(), owner));
         }
         Ok(())

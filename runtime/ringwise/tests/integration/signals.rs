@@ -133,13 +133,10 @@ fn background_task_of_a_busy_core_receives_the_signal() {
 
 #[test]
 fn moved_stream_of_a_local_task_does_not_prolong_a_cancelled_main() {
-    check_cleanup(App::with_state(|| true).main(async |core| {
+    check_cleanup(App::with_state(|| true).main(async |_| {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let stream = TcpStream::connect(listener.local_addr()?).await?;
-        core.move_stream(stream, CoreId(1), async |mut stream, _| {
-            spawn(async move { stream.next_chunk().await.is_ok() });
-            Ok(())
-        });
+        stream.move_to(CoreId(1), async |mut stream| stream.next_chunk().await.is_ok());
         std::future::pending().await
     }));
 }

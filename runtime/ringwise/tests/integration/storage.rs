@@ -1,11 +1,12 @@
 //! Files for storage. The probes run on io_uring, on epoll and in the simulator.
 
+use machine::file_io::custom_flags::{O_APPEND, O_CREAT, O_DIRECT, O_DIRECTORY, O_DSYNC, O_EXCL};
 use ringwise::app::{App, AppService};
 use ringwise::fs::{self, AlignedBuffer, File};
 use ringwise::sim::{Setup, Simulation};
-use ringwise::task::{JoinHandle, random, yield_now};
+use ringwise::task::{JoinHandle, random, spawn_on, yield_now};
 use ringwise::time::{Duration, Instant};
-use ringwise::{NodeId, sleep, spawn, timeout};
+use ringwise::{CoreId, NodeId, sleep, spawn, timeout};
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
@@ -23,12 +24,12 @@ const BLOCK: usize = AlignedBuffer::ALIGNMENT;
 macro_rules! probes {
     ($($probe:ident),* $(,)?) => {$(
         mod $probe {
-            #[ringwise::test]
+            #[ringwise::test(cores = 2)]
             async fn on_a_real_core() -> std::io::Result<()> {
                 super::with_file(stringify!($probe), super::$probe).await
             }
 
-            #[ringwise::test(seeds = 3)]
+            #[ringwise::test(seeds = 3, cores = 2)]
             async fn simulated() -> std::io::Result<()> {
                 // A probe may look at the real disk, where it must not find the file of the test above.
                 super::with_file(concat!("simulated-", stringify!($probe)), super::$probe).await
@@ -44,6 +45,10 @@ probes!(
     vectored_write_keeps_its_parts_in_order,
     preallocation_keeps_the_length,
     locks_exclude_other_files_until_they_are_dropped,
+    dropped_file_releases_its_lock_for_another_core,
+    direct_appends_are_refused,
+    custom_flags_reach_the_file_system,
+    hole_reads_as_zeros_and_keeps_the_length,
 );
 
 async fn with_file(name: &str, probe: impl AsyncFn(&Path) -> io::Result<()>) -> io::Result<()> {
@@ -184,6 +189,66 @@ async fn locks_exclude_other_files_until_they_are_dropped(path: &Path) -> io::Re
     Ok(())
 }
 
+async fn dropped_file_releases_its_lock_for_another_core(path: &Path) -> io::Result<()> {
+    for round in 0..100 {
+        let path = path.to_owned();
+        let own = async move || {
+            let file = open(&path, false).await?;
+            file.try_lock().await?;
+            // The request that closes the file finds the queue full.
+            fs::set_requests_in_flight(1);
+            (0..3).for_each(|_| drop(spawn(fs::metadata("."))));
+            yield_now().await;
+            io::Result::Ok(())
+        };
+        spawn_on(CoreId(round % 2), own).await??;
+    }
+    Ok(())
+}
+
+async fn direct_appends_are_refused(path: &Path) -> io::Result<()> {
+    for options in [
+        File::options().append(true).direct(true),
+        File::options().append(true).custom_flags(O_DIRECT),
+        File::options().write(true).direct(true).custom_flags(O_APPEND),
+    ] {
+        assert_fails(options.open(path).await, ErrorKind::InvalidInput);
+    }
+    Ok(())
+}
+
+async fn custom_flags_reach_the_file_system(path: &Path) -> io::Result<()> {
+    // The core now knows the path, and could open it without the flags.
+    File::open(path).await?;
+    let read_with = async |flags| File::options().read(true).custom_flags(flags).open(path).await;
+    assert_fails(read_with(O_DIRECTORY).await, ErrorKind::NotADirectory);
+    assert_fails(read_with(O_CREAT | O_EXCL).await, ErrorKind::AlreadyExists);
+    assert_fails(read_with(O_DIRECT).await?.read_at(&mut [0], 0).await, ErrorKind::InvalidInput);
+    fs::write(path, "old").await?;
+    let file = File::options().write(true).truncate(true).custom_flags(O_APPEND | O_DSYNC).open(path).await?;
+    file.write_all_at(b"one", 0).await?;
+    file.write_all_at(b"two", 0).await?;
+    assert_eq!(fs::read(path).await?, b"onetwo");
+    Ok(())
+}
+
+async fn hole_reads_as_zeros_and_keeps_the_length(path: &Path) -> io::Result<()> {
+    let mut expected = vec![7; (1 << 20) + 100];
+    fs::write(path, &expected).await?;
+    let file = open(path, false).await?;
+    for (offset, length) in [(0, 0), (3, 4), (1000, 900_000), ((1 << 20) + 50, 5000), (2 << 20, 10)] {
+        file.punch_hole(offset as u64, length as u64).await?;
+        expected.iter_mut().skip(offset).take(length).for_each(|byte| *byte = 0);
+        assert!(fs::read(path).await? == expected, "{offset} {length}");
+    }
+    if let Ok(real) = std::fs::metadata(path) {
+        assert!(std::os::unix::fs::MetadataExt::blocks(&real) * 512 < 1 << 19);
+    }
+    assert_fails(file.punch_hole(1, u64::MAX).await, ErrorKind::InvalidInput);
+    assert!(File::open(path).await?.punch_hole(0, 1).await.is_err());
+    Ok(())
+}
+
 #[ringwise::test(seeds = 20)]
 async fn syncs_share_a_call_that_begins_after_them() -> io::Result<()> {
     let file = Rc::new(File::create("log").await?);
@@ -284,6 +349,38 @@ fn power_cuts_lose_no_synced_append_of_50_tasks() {
             sim.restart(NODE);
         }
     }
+}
+
+/// Runs a task on a file of 1,024 ones, and cuts the power. Returns the first bytes of its two sectors that some seed leaves.
+fn survivors(task: impl AsyncFn() -> io::Result<()> + Copy + Send + Sync + 'static) -> Vec<[u8; 2]> {
+    let run = |seed| {
+        let mut sim = simulate(seed, task);
+        sim.write_file(NODE, "file", [1; 1024]);
+        sim.run_until(|sim| sim.drained(NODE));
+        sim.power_cut(NODE);
+        let bytes = sim.read_file(NODE, "file").unwrap();
+        [bytes[0], bytes[512]]
+    };
+    Vec::from_iter(std::collections::BTreeSet::from_iter((0..60).map(run)))
+}
+
+#[test]
+fn synchronous_write_makes_only_its_own_range_durable() {
+    let task = async || {
+        open("file".as_ref(), false).await?.write_all_at(&[2; 1024], 0).await?;
+        File::options().write(true).custom_flags(O_DSYNC).open("file").await?.write_all_at(&[3], 0).await
+    };
+    assert_eq!(survivors(task), [[3, 1], [3, 2]]);
+}
+
+#[test]
+fn hole_needs_a_sync() {
+    let punch = async || {
+        let file = open("file".as_ref(), false).await?;
+        file.punch_hole(0, 1024).await.map(|()| file)
+    };
+    assert_eq!(survivors(async move || punch().await.map(drop)), [[0, 0], [0, 1], [1, 0], [1, 1]]);
+    assert_eq!(survivors(async move || punch().await?.sync_data().await), [[0, 0]]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod send_file;
 mod simulated;
 
 use crate::allocator::{POISON, empty_quarantine};
-use ringwise::app::{App, Core};
+use ringwise::app::App;
 use ringwise::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use ringwise::net::{TcpListener, TcpStream, UnixListener, copy_bidirectional};
 use ringwise::task::random;
@@ -98,7 +98,8 @@ async fn receive_part(from: &mut OwnedReadHalf, mut expected: &[u8], rng: &mut R
 
 /// Serves a stream on a random core for a while, and then moves it again. The server resets the stream after `bytes_left`.
 fn echo(stream: TcpStream, mut bytes_left: usize, mut rng: Rng) {
-    Core::current().move_stream(stream, CoreId(rng.below(2) as u16), async move |mut stream, _| {
+    let core = CoreId(rng.below(2) as u16);
+    let serve = async move |mut stream: TcpStream| -> io::Result<()> {
         while rng.below(20) > 0 {
             let mut buffer = vec![POISON; size(&mut rng)];
             let is_owned = rng.below(2) == 0;
@@ -121,7 +122,8 @@ fn echo(stream: TcpStream, mut bytes_left: usize, mut rng: Rng) {
         }
         echo(stream, bytes_left, rng);
         Ok(())
-    });
+    };
+    stream.move_to(core, async |stream| ringwise::task::delay_shutdown(serve(stream)).await);
 }
 
 async fn proxy(mut client: TcpStream, mut server: TcpStream, mut rng: Rng) {

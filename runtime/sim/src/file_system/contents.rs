@@ -37,6 +37,10 @@ enum Change {
     Extend(u64),
     SetLength(u64),
     Reserve(u64),
+    /// Releases the reserved space from this offset on.
+    Unreserve(u64),
+    /// Releases the sector with this number.
+    Hole(u64),
 }
 
 impl Contents {
@@ -108,6 +112,37 @@ impl Contents {
         self.change(Change::SetLength(length), time);
     }
 
+    /// Only a prefix of a file can be reserved, so the space after the hole loses its reservation too.
+    pub(super) fn punch_hole(&mut self, range: Range<u64>, time: WallTime) {
+        self.change(Change::Unreserve(range.start), time);
+        let stored = self.current.sectors.range(sectors_of(&range));
+        for number in Vec::from_iter(stored.map(|(number, _)| *number)) {
+            let part = range.start.max(number * SECTOR)..range.end.min((number + 1) * SECTOR);
+            if part.end - part.start == SECTOR {
+                self.change(Change::Hole(number), time);
+            } else {
+                let length = part.end.min(self.length()).saturating_sub(part.start);
+                self.write(part.start, &vec![0; length as usize], time);
+            }
+        }
+    }
+
+    /// Makes the length and the sectors of a range durable.
+    pub(super) fn sync_range(&mut self, range: Range<u64>) {
+        let sectors = sectors_of(&range);
+        // A change before a truncation must not be applied after it.
+        let truncation =
+            self.unsynced.iter().rposition(|(_, change, _)| matches!(change, Change::SetLength(_)));
+        self.commit(truncation.map_or(0, |index| index + 1));
+        self.unsynced.retain(|(_, change, time)| {
+            let stays = matches!(change, Change::Sector(number, _) | Change::Hole(number) if !sectors.contains(number));
+            if !stays {
+                self.durable.apply(change, *time);
+            }
+            stays
+        });
+    }
+
     /// Makes the changes up to `version` durable.
     pub(super) fn sync(&mut self, version: u64) {
         self.commit(self.unsynced.partition_point(|(produced, ..)| *produced <= version));
@@ -149,6 +184,8 @@ impl Image {
             }
             Change::Extend(length) => self.length = self.length.max(length),
             Change::Reserve(length) => self.reserved = self.reserved.max(length),
+            Change::Unreserve(offset) => self.reserved = self.reserved.min(offset),
+            Change::Hole(number) => drop(self.sectors.remove(&number)),
             Change::SetLength(length) => {
                 if length <= self.length {
                     self.reserved = self.reserved.min(length);
@@ -172,10 +209,14 @@ pub(super) fn random_part(offset: u64, length: usize, rng: &mut Rng) -> usize {
     (rng.between(sectors.start, sectors.end - 1) * SECTOR - offset) as usize
 }
 
+fn sectors_of(range: &Range<u64>) -> Range<u64> {
+    range.start / SECTOR..range.end.div_ceil(SECTOR)
+}
+
 /// Splits a range of a file into the numbers of its sectors and the ranges within them.
 fn sector_parts(offset: u64, length: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
     let end = offset + length as u64;
-    (offset / SECTOR..end.div_ceil(SECTOR)).map(move |number| {
+    sectors_of(&(offset..end)).map(move |number| {
         let start = number * SECTOR;
         (number, offset.saturating_sub(start) as usize..(end - start).min(SECTOR) as usize)
     })

@@ -5,6 +5,7 @@ use super::requests::{DiskState, Execution};
 use super::tree::{Entry, Inode};
 use super::{FileKey, FileSystem, OpenFile, check_alignment};
 use machine::errno::{EBADF, EIO, EISDIR, ENOSPC};
+use machine::file_io::custom_flags::O_DSYNC;
 use machine::file_io::{BLOCK, OpenFlags};
 use std::io;
 use std::path::Path;
@@ -69,6 +70,9 @@ impl FileSystem {
             count -= count % BLOCK;
         }
         self.store(inode, offset, &bytes[..count], execution);
+        if flags.has(O_DSYNC) && matches!(execution.disk, DiskState::Free(_) | DiskState::Full) {
+            self.contents(inode).sync_range(offset..offset + count as u64);
+        }
         match count {
             _ if execution.disk == DiskState::Failed => Err(EIO.into()),
             0 => Err(ENOSPC.into()),
@@ -80,17 +84,19 @@ impl FileSystem {
     fn store(&mut self, inode: Inode, offset: u64, bytes: &[u8], execution: &mut Execution<'_>) {
         let reads = self.take_some_reads(inode, execution.rng);
         let seen = if reads.is_empty() { 0 } else { random_part(offset, bytes.len(), execution.rng) };
-        self.contents(inode).write(offset, &bytes[..seen], execution.time);
+        self.allocating(inode, |contents| contents.write(offset, &bytes[..seen], execution.time));
         reads.into_iter().for_each(|read| self.answer(read, execution));
-        self.contents(inode).write(offset + seen as u64, &bytes[seen..], execution.time);
+        self.allocating(inode, |contents| {
+            contents.write(offset + seen as u64, &bytes[seen..], execution.time)
+        });
     }
 
     pub(super) fn allocate(&mut self, inode: Inode, length: u64, disk: DiskState) -> io::Result<()> {
-        let contents = self.contents(inode);
+        let contents = &self.files[&inode];
         match disk {
             _ if length <= contents.reserved() => {}
             DiskState::Free(free) if length.saturating_sub(contents.used_bytes()) <= free => {
-                contents.reserve(length)
+                self.allocating(inode, |contents| contents.reserve(length))
             }
             DiskState::Failed => return Err(EIO.into()),
             DiskState::Free(_) | DiskState::Full | DiskState::Interrupted => return Err(ENOSPC.into()),
@@ -110,7 +116,9 @@ impl FileSystem {
             (Entry::File(inode), false) => self.contents(inode).sync(version),
             (Entry::Directory(inode), false) => {
                 self.names.sync(version, |(directory, _)| *directory == inode);
-                self.free_unreachable();
+                if self.files.len() > 2 * self.files_after_freeing {
+                    self.free_unreachable();
+                }
             }
             (_, true) => {
                 if let Entry::File(inode) = entry {

@@ -121,7 +121,7 @@ impl<S: Service> Simulation<S> {
     pub(super) fn used_bytes(&self, node: NodeId) -> u64 {
         let found = self.node(node);
         let logs = found.cores.iter().map(|core| core.context.log.bytes());
-        logs.sum::<u64>() + found.blobs.used_bytes() + found.files.used_bytes()
+        logs.sum::<u64>() + found.blobs.used_bytes() + found.files.used_bytes(self.setup.limits.disk_max)
     }
 
     /// Decides whether a core's log needs a snapshot. The cores that write logs have equal shares of the free space.

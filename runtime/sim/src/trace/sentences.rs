@@ -65,6 +65,7 @@ fn file_access(access: &FileAccess) -> String {
         FileAccess::Status => "read the metadata of".into(),
         FileAccess::SetLength(length) => format!("set the length {length} for"),
         FileAccess::Allocate(length) => format!("preallocate {length} bytes for"),
+        FileAccess::PunchHole(range) => format!("punch a hole at {range:?} in"),
         FileAccess::TryLock(Some(_)) => "lock".into(),
         FileAccess::TryLock(None) => "unlock".into(),
     }

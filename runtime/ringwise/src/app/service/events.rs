@@ -2,8 +2,8 @@
 
 use super::AppService;
 use super::parts::Parts;
+use crate::app::accesses::Accesses;
 use crate::app::builder::{App, Endpoint, Listener, Placement};
-use crate::app::calls::Calls;
 use crate::app::handle::Core;
 use crate::app::hooks::Hooks;
 use crate::app::live::Live;
@@ -55,7 +55,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
                 server: app.settings.new_server().with_own_answers(!app.hooks.is_empty()),
                 live: Live::default(),
                 client: HttpClient::new(app.settings.client.clone()),
-                calls: Calls::new(core.cast(), app.new_storage::<M>(cx), app.settings.has_disk),
+                accesses: Accesses::new(core.cast(), app.new_storage::<M>(cx), app.settings.has_disk),
             },
             core,
             executor,
@@ -69,7 +69,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = M>) {
-        match &mut self.parts.calls.storage {
+        match &mut self.parts.accesses.storage {
             Some(storage) => storage.on_ready(cx),
             None => M::Storage::on_ready_without_entries(cx),
         }
@@ -158,7 +158,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = M>) {
         let _scope = self.executor.enter();
         if let Some(parcel) = self.executor.on_parcel(from, parcel, cx) {
-            self.parts.calls.on_parcel(from, parcel, cx);
+            self.parts.accesses.on_parcel(from, parcel, cx);
         }
         self.advance(cx);
     }
@@ -181,7 +181,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         let _scope = self.executor.enter();
         self.executor.expire_timers(&mut self.parts, cx);
         if M::IS_REPLICATED
-            && let Some(storage) = &mut self.parts.calls.storage
+            && let Some(storage) = &mut self.parts.accesses.storage
         {
             storage.on_turn_end(cx);
             self.core.set_led_term(storage.led_term());
@@ -199,7 +199,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn appends_records(&self) -> bool {
-        self.parts.calls.storage.is_some()
+        self.parts.accesses.storage.is_some()
     }
 
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = M>) {
@@ -244,7 +244,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.executor.metrics(into);
         self.parts.server.metrics(into);
         self.parts.client.metrics(into);
-        self.parts.calls.storage.iter().for_each(|storage| storage.metrics(into));
+        self.parts.accesses.storage.iter().for_each(|storage| storage.metrics(into));
         self.state(|state| (self.app.metrics)(state, into));
     }
 }

@@ -1,6 +1,6 @@
-//! The parts that an app adds to its executor: the HTTP server and client, and the calls to states and tables.
+//! The parts that an app adds to its executor: the HTTP server and client, and the accesses to tables.
 
-use crate::app::calls::Calls;
+use crate::app::accesses::Accesses;
 use crate::app::failures::{catching, log_handler_error};
 use crate::app::handle::{Core, Operation, Reply};
 use crate::app::live::Live;
@@ -18,7 +18,7 @@ pub(super) struct Parts<T> {
     pub(super) server: HttpServer<usize>,
     pub(super) live: Live,
     pub(super) client: HttpClient<Sender<Result<ClientResponse, ClientError>>>,
-    pub(super) calls: Calls<T>,
+    pub(super) accesses: Accesses<T>,
 }
 
 impl<T> Parts<T> {
@@ -44,7 +44,7 @@ impl<T> Parts<T> {
 impl<T: Storage> User for Parts<T> {
     fn start_operation(&mut self, cx: &mut impl Context) {
         match self.core.next_operation().expect("the executor counts the app's operations") {
-            Operation::Call(owner, job, result) => self.calls.start(owner, job, result, cx),
+            Operation::Access(owner, job, result) => self.accesses.start(owner, job, result, cx),
             Operation::Fetch(request, response) => {
                 self.client.send(*request, response, cx);
             }
@@ -62,7 +62,7 @@ impl<T: Storage> User for Parts<T> {
         } else if let Some(ended) = self.server.ended() {
             self.live.on_ended(ended, self.core.local.is_shutting_down());
         } else {
-            return self.calls.release_durable(cx);
+            return self.accesses.release_durable(cx);
         }
         true
     }
@@ -76,7 +76,7 @@ impl<T: Storage> User for Parts<T> {
     }
 
     fn has_calls(&self) -> bool {
-        !self.calls.is_idle()
+        !self.accesses.is_idle()
     }
 
     fn has_operations(&self) -> bool {

@@ -131,5 +131,8 @@ impl Executor {
     pub(crate) fn metrics(&self, into: &mut Metrics) {
         into.gauge("app_tasks", "handlers and spawned tasks that are running", self.unfinished() as i64);
         into.gauge("app_streams", "open streams of tasks", self.sockets.stream_count() as i64);
+        self.core.call_counts.metrics(into);
+        self.scheduler.metrics(into);
+        self.core.files.metrics(into);
     }
 }

@@ -28,7 +28,7 @@ impl Executor {
             let entered = group.enter();
             self.poll(task, cx);
             drop(entered);
-            self.scheduler.charge(&group, self.scheduler_time());
+            self.scheduler.charge(&group, self.scheduler_time(), self.core.borrowed_nanos.take());
             let polls = self.polls;
             self.run_steps(user, cx);
             if self.polls > polls {

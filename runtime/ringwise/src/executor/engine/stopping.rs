@@ -2,7 +2,6 @@
 
 use super::{Executor, SHUTDOWN_TIMER};
 use crate::executor::join_handle::Completion;
-use crate::executor::scheduler::Scheduler;
 use crate::executor::shutdown::Activity;
 use crate::executor::task::Role;
 use crate::executor::user::User;
@@ -13,13 +12,13 @@ struct Whole<'a, U>(&'a Executor, &'a U);
 
 impl<U: User> Activity for Whole<'_, U> {
     fn has_work(&self) -> bool {
-        self.0.unfinished() > 0 || self.1.has_work() || self.0.awaited_watchers() > 0
+        self.0.unfinished() > 0 || self.1.has_work() || self.0.has_awaited_watchers()
     }
 
     fn has_calls(&self) -> bool {
         let Executor { jobs, core, shutdown, .. } = self.0;
         let will_probe = shutdown.may_probe() && (jobs.has_unprobed() || core.collector.get().is_some());
-        will_probe || jobs.is_probing() || self.1.has_calls()
+        will_probe || jobs.is_probing() || core.awaited_calls.get() > 0 || self.1.has_calls()
     }
 
     fn begin_flush(&self) {
@@ -43,7 +42,9 @@ impl Executor {
     pub(crate) fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
         let _scope = self.enter();
         // A background task that watches for this shutdown is not cancelled.
-        for task in self.core.shutdown_watchers.awaited(&self.core.process) {
+        for task in
+            self.core.shutdown_watchers.with_awaited(&self.core.process, |tasks| Vec::from_iter(tasks))
+        {
             if self.tasks.role(task) == Some(Role::Background) {
                 self.tasks.set_role(task, Role::Local);
             }
@@ -53,7 +54,7 @@ impl Executor {
         self.core.begin_shutdown(by);
         // The shutdown counts polls to know that every woken task has run, so it needs them all in one queue.
         self.core.run_queue.ignore_groups();
-        self.scheduler = Scheduler::default();
+        self.scheduler.clear();
         self.tasks.requeue_woken();
         self.shutdown.begin(self.ready_tasks());
     }
@@ -92,7 +93,7 @@ impl Executor {
 
     /// Returns `None` if a task of this core may need local tasks. Otherwise, returns a number that changes when such a task ends.
     pub(super) fn may_end_local_tasks(&self) -> Option<u64> {
-        let is_cleaning_up = self.core.process.handles_termination() && self.awaited_watchers() > 0;
+        let is_cleaning_up = self.core.process.handles_termination() && self.has_awaited_watchers();
         (!is_cleaning_up && self.unfinished() == 0).then_some(self.tasks.finished())
     }
 
@@ -109,11 +110,17 @@ impl Executor {
 
     /// Returns the number of tasks that delay a shutdown only because they watch for it.
     fn awaited_watchers(&self) -> usize {
-        let awaited = self.core.shutdown_watchers.awaited(&self.core.process);
-        awaited
-            .into_iter()
-            .filter_map(|task| self.tasks.role(task))
-            .filter(|role| *role != Role::Work)
-            .count()
+        self.count_awaited_watchers(usize::MAX)
+    }
+
+    fn has_awaited_watchers(&self) -> bool {
+        self.count_awaited_watchers(1) > 0
+    }
+
+    fn count_awaited_watchers(&self, count_max: usize) -> usize {
+        self.core.shutdown_watchers.with_awaited(&self.core.process, |tasks| {
+            let roles = tasks.filter_map(|task| self.tasks.role(task));
+            roles.filter(|role| *role != Role::Work).take(count_max).count()
+        })
     }
 }

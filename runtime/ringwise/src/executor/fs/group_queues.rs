@@ -3,16 +3,21 @@
 //! A request needs a *permit* of its group, which then waits in the core's queue, and starts the group's first request. Permits never
 //! belong to a future, because a future that nobody polls, such as the cancelled read that a file keeps, would block its whole group.
 
-use crate::executor::group::Group;
+use crate::executor::group::{Group, GroupId};
 use crate::executor::wait_list::WaitList;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-/// The queues of the groups that have requests. They are few, so they are searched linearly.
-pub(super) struct GroupQueues<T>(RefCell<Vec<Weak<GroupQueue<T>>>>);
+/// The queues of the groups that have requests.
+pub(super) struct GroupQueues<T>(Rc<Queues<T>>);
+
+type Queues<T> = RefCell<BTreeMap<GroupId, Weak<GroupQueue<T>>>>;
 
 pub(super) struct GroupQueue<T> {
     group: Group,
+    /// A queue removes itself from this map on drop.
+    all: Rc<Queues<T>>,
     pub(super) waiting: WaitList<T>,
     permits_taken: Cell<usize>,
 }
@@ -25,24 +30,23 @@ impl<T> GroupQueues<T> {
     pub(super) fn current(&self) -> Option<Rc<GroupQueue<T>>> {
         let group = Group::current().filter(|group| group.disk_limit().is_some())?;
         let mut queues = self.0.borrow_mut();
-        queues.retain(|queue| queue.strong_count() > 0);
-        queues.iter().filter_map(Weak::upgrade).find(|queue| queue.group.is(&group)).or_else(|| {
-            let waiting = WaitList::default();
-            let queue = Rc::new(GroupQueue { group, waiting, permits_taken: Cell::new(0) });
-            queues.push(Rc::downgrade(&queue));
+        queues.get(&group.id()).and_then(Weak::upgrade).or_else(|| {
+            let all = self.0.clone();
+            let queue =
+                Rc::new(GroupQueue { group, all, waiting: WaitList::default(), permits_taken: Cell::new(0) });
+            queues.insert(queue.group.id(), Rc::downgrade(&queue));
             Some(queue)
         })
     }
 
-    /// Removes a request of any group, regardless of the limits.
-    pub(super) fn pop_any(&self) -> Option<T> {
-        self.0.borrow().iter().find_map(|queue| queue.upgrade()?.waiting.pop())
+    pub(super) fn all(&self) -> Vec<Rc<GroupQueue<T>>> {
+        self.0.borrow().values().filter_map(Weak::upgrade).collect()
     }
 }
 
 impl<T> Default for GroupQueues<T> {
     fn default() -> Self {
-        Self(RefCell::default())
+        Self(Rc::default())
     }
 }
 
@@ -52,6 +56,12 @@ impl<T> GroupQueue<T> {
             self.permits_taken.update(|count| count + 1);
             Permit(self.clone())
         })
+    }
+}
+
+impl<T> Drop for GroupQueue<T> {
+    fn drop(&mut self) {
+        self.all.borrow_mut().remove(&self.group.id());
     }
 }
 

@@ -10,9 +10,10 @@ use crate::executor::signal::Signal;
 use crate::executor::wait_list::WaitList;
 use machine::errno::{EIO, Errno};
 use machine::file_io::{CachedReads, FileAccess, FileId, FileReply, FileRequest, KnownFiles};
-use machine::{Context, RuntimeRequests, RuntimeStatus, Slab, Ticket};
+use machine::{Context, Metrics, RuntimeRequests, RuntimeStatus, Slab, Ticket};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
+use std::iter::from_fn;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -32,6 +33,8 @@ pub(crate) struct FileQueue(Rc<Requests>);
 struct Requests {
     waiting: WaitList<Entry>,
     groups: GroupQueues<Waiting>,
+    /// The dropped files. They are closed before other requests start, so that a long queue keeps neither descriptors nor locks.
+    dropped: WaitList<FileId>,
     /// A ticket is an index of this slab.
     in_flight: RefCell<Slab<InFlight>>,
     in_flight_max: Cell<Option<usize>>,
@@ -42,6 +45,8 @@ struct Requests {
     known_files: RefCell<Option<Rc<dyn KnownFiles>>>,
     burst_bytes: Cell<usize>,
     has_ended: Cell<bool>,
+    started: Cell<u64>,
+    failed: Cell<u64>,
 }
 
 enum Entry {
@@ -118,7 +123,10 @@ impl FileQueue {
             fail(request.reply, &request.target);
             request.replied.get().into_iter().for_each(|replied| replied.raise());
         }
-        while let Some(entry) = self.0.groups.pop_any().map(Entry::Request).or_else(|| self.0.waiting.pop()) {
+        for group in self.0.groups.all() {
+            from_fn(|| group.waiting.pop()).for_each(|request| fail(request.reply, &request.target));
+        }
+        while let Some(entry) = self.0.waiting.pop() {
             if let Entry::Request(request) = entry {
                 fail(request.reply, &request.target);
             }
@@ -219,11 +227,7 @@ impl FileQueue {
     fn queue_sync(&self, target: Rc<Target>) {
         let file = target.id().expect("only an open file is synced");
         let request = FileRequest::Access(file, FileAccess::Sync { is_data: true });
-        self.queue_unawaited(request, target);
-    }
-
-    fn queue_unawaited(&self, request: FileRequest, target: Rc<Target>) {
-        self.0.waiting.push(Entry::Request(Waiting { request, reply: oneshot::channel().0, target }));
+        self.0.waiting.push(Entry::Request(Waiting::unawaited(request, target)));
     }
 
     /// Returns the ends of the changes in flight whose futures were dropped, for one file or for all. They must not undo a later change.
@@ -246,8 +250,15 @@ impl FileQueue {
 impl FileQueue {
     #[inline]
     pub(in crate::executor) fn start_waiting(&self, cx: &mut impl Context) {
+        // A real core has released the lock at the drop. A simulated one has no known files, and releases it at the start of the request.
+        while !self.0.dropped.is_empty()
+            && (self.has_room() || self.0.known_files.borrow().is_none())
+            && let Some(file) = self.0.dropped.pop()
+        {
+            self.start(Waiting::unawaited(FileRequest::Close(file), Rc::default()), None, cx);
+        }
         while !self.0.waiting.is_empty()
-            && self.0.in_flight.borrow().len() < self.0.in_flight_max.get().unwrap_or(DEFAULT_IN_FLIGHT_MAX)
+            && self.has_room()
             && let Some(entry) = self.0.waiting.pop()
         {
             match entry {
@@ -258,6 +269,28 @@ impl FileQueue {
                 },
             }
         }
+    }
+
+    pub(in crate::executor) fn metrics(&self, into: &mut Metrics) {
+        let Requests { waiting, groups, dropped, in_flight, started, failed, .. } = &*self.0;
+        let of_groups: usize = groups.all().iter().map(|group| group.waiting.len()).sum();
+        let waiting = waiting.count(|entry| matches!(entry, Entry::Request(_))) + of_groups + dropped.len();
+        into.counter("app_file_requests_total", "requests for files that have started", started.get());
+        into.counter("app_file_request_errors_total", "requests for files that have failed", failed.get());
+        into.gauge(
+            "app_file_requests_in_flight",
+            "requests for files that are running",
+            in_flight.borrow().len() as i64,
+        );
+        into.gauge(
+            "app_file_requests_waiting",
+            "requests for files that wait for their start",
+            waiting as i64,
+        );
+    }
+
+    fn has_room(&self) -> bool {
+        self.0.in_flight.borrow().len() < self.0.in_flight_max.get().unwrap_or(DEFAULT_IN_FLIGHT_MAX)
     }
 
     fn start(&self, waiting: Waiting, permit: Option<Permit<Waiting>>, cx: &mut impl Context) {
@@ -271,6 +304,7 @@ impl FileQueue {
         if let FileRequest::Open(..) = request {
             self.0.known_files.replace(cx.runtime_status().known_files());
         }
+        self.0.started.update(|count| count + 1);
         let effect = Effect::of(&request);
         self.0.changes.update(|count| count + usize::from(effect == Effect::Change));
         let key = self.0.in_flight.borrow_mut().insert(InFlight {
@@ -294,6 +328,7 @@ impl FileQueue {
         }
         let request = in_flight.remove(key).expect("the key is current");
         drop(in_flight);
+        self.0.failed.update(|count| count + u64::from(reply.is_err()));
         self.0.changes.update(|count| count - usize::from(request.effect == Effect::Change));
         if request.effect == Effect::Sync {
             let result = reply.map(drop).map_err(|error| error.raw_os_error().map_or(EIO, Errno));
@@ -304,6 +339,12 @@ impl FileQueue {
         }
         request.reply.send(reply);
         request.replied.get().into_iter().for_each(|replied| replied.raise());
+    }
+}
+
+impl Waiting {
+    fn unawaited(request: FileRequest, target: Rc<Target>) -> Self {
+        Self { request, reply: oneshot::channel().0, target }
     }
 }
 
@@ -319,6 +360,7 @@ impl Effect {
                 | FileAccess::Blocks { is_write: true, .. }
                 | FileAccess::SetLength(_)
                 | FileAccess::Allocate(_)
+                | FileAccess::PunchHole(_)
                 | FileAccess::TryLock(_),
             )
             | FileRequest::Change(..) => Self::Change,
@@ -348,7 +390,7 @@ impl Drop for Target {
         if let Some((id, queue)) = &self.file
             && !queue.0.known_files.borrow().as_ref().is_some_and(|known| known.close(*id))
         {
-            queue.queue_unawaited(FileRequest::Close(*id), Rc::default());
+            queue.0.dropped.push(*id);
         }
     }
 }

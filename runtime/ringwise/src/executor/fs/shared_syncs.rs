@@ -25,6 +25,7 @@ impl SharedSyncs {
         // Dropped futures must not pile up while the disk hangs.
         if self.next.len() == self.next.capacity() {
             self.next.retain(Sender::is_awaited);
+            self.next.reserve(self.next.len());
         }
         let (waiter, result) = oneshot::channel();
         self.next.push(waiter);

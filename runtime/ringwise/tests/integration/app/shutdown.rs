@@ -2,7 +2,7 @@
 
 use super::real_cores::{self, address};
 use super::{Counter, Sim};
-use ringwise::app::{App, ClientRequest, Reply, Table};
+use ringwise::app::{App, ClientRequest, Table};
 use ringwise::net::{TcpListener, TcpStream, UdpSocket};
 use ringwise::sim::{self, Faults};
 use ringwise::task::{delay_shutdown, spawn_blocking, spawn_on, until_shutdown};
@@ -113,14 +113,8 @@ fn work_uses_the_sockets_of_an_idle_core() {
 }
 
 #[test]
-fn request_starts_work_on_an_idle_core() {
-    check(|finish| async move {
-        let answer = |(): &mut (), _: &_| {
-            finish();
-            Reply::new(&0_u8)
-        };
-        Core::current().request(next_core(), &0_u8, answer).await;
-    });
+fn call_starts_work_on_an_idle_core() {
+    check(|finish| Core::current().call(next_core(), |()| finish()));
 }
 
 #[test]
@@ -169,10 +163,7 @@ fn work_follows_a_chain_of_channels() {
 fn work_follows_a_moving_stream() {
     fn hop(left: u32, stream: TcpStream, finish: Finish) {
         let Some(left) = left.checked_sub(1) else { return finish() };
-        Core::current().move_stream(stream, next_core(), async move |stream, _| {
-            hop(left, stream, finish);
-            Ok(())
-        });
+        stream.move_to(next_core(), async move |stream| hop(left, stream, finish));
     }
     check(|finish| async move { hop(HOPS, SPARE_STREAM.take().unwrap(), finish) });
 }

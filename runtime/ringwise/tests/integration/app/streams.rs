@@ -2,7 +2,7 @@
 
 use super::real_cores::{self, address};
 use super::{Counter, Sim, get, simulate};
-use ringwise::app::{App, Core, Reply, Response, Result};
+use ringwise::app::{App, Core, Response, Result};
 use ringwise::net::{TcpListener, TcpStream, UnixStream, copy_bidirectional};
 use ringwise::sim::{self, Faults};
 use ringwise::task::{JoinError, until_shutdown, yield_now};
@@ -148,12 +148,13 @@ fn panic_of_the_main_task_fails_a_simulation() {
 
 /// Answers each line on the core that owns it.
 fn hop(client: TcpStream, line: &[u8], core: &Core) {
-    core.move_stream(client, core.owner(line), async |mut client, core| {
+    client.move_to(core.core_for(line), async |mut client| {
+        let core = Core::current();
         client.write_all(&[core.shard().core.0 as u8]).await?;
         if let Some(line) = client.next_line(10).await? {
             hop(client, &line, &core);
         }
-        Ok(())
+        std::io::Result::Ok(())
     });
 }
 
@@ -167,7 +168,7 @@ fn moved_stream_keeps_its_input_its_output_and_its_half_close() {
     });
     check(app, async |core| {
         let keys: Vec<_> = (0..100).map(|key| key.to_string()).collect();
-        let owners: Vec<_> = keys.iter().map(|key| core.owner(key).0 as u8).collect();
+        let owners: Vec<_> = keys.iter().map(|key| core.core_for(key).0 as u8).collect();
         assert!((0..3).all(|core| owners.contains(&core)));
         let mut stream = TcpStream::connect(address(OTHER)).await?;
         stream.write_all((keys.join("\n") + "\n").as_bytes()).await?;
@@ -180,32 +181,26 @@ fn moved_stream_keeps_its_input_its_output_and_its_half_close() {
 
 #[test]
 fn stream_moves_after_its_shutdown() {
-    check(App::with_state(Vec::new), async |core| {
-        move_while_receiving(TcpStream::connect(address(ECHO)).await?, core).await
-    });
+    check(App::new(), async |_| move_while_receiving(TcpStream::connect(address(ECHO)).await?).await);
 }
 
-async fn move_while_receiving(mut stream: TcpStream, core: Core<Vec<u8>>) -> Result<()> {
+async fn move_while_receiving(mut stream: TcpStream) -> Result<()> {
     stream.write_all(&pattern(200_000)).await?;
     stream.shutdown().await?;
     stream.next_bytes(1).await?;
-    core.move_stream(stream, CoreId(2), async |mut stream, core| {
+    let rest = stream.move_to(CoreId(2), async |mut stream| {
         let rest = stream.next_bytes(199_999).await?;
         assert_eq!(stream.next_chunk().await?, None);
-        core.call(CoreId(0), |received| *received = rest).await;
-        Ok(())
+        std::io::Result::Ok(rest)
     });
-    while core.state(|received| received.is_empty()) {
-        sleep(SECOND / 100).await;
-    }
-    assert!(core.state(|received| *received == pattern(200_000)[1..]));
+    assert!(rest.await?? == pattern(200_000)[1..]);
     Ok(())
 }
 
 #[cfg(feature = "tls")]
 #[test]
 fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
-    let app = App::with_state(Vec::new).accept_tls(address(ECHO), echo).main(async |core| {
+    let app = App::new().accept_tls(address(ECHO), echo).main(async |core| {
         assert_eq!(TcpStream::connect_tls(address(ECHO)).await.unwrap_err().kind(), ErrorKind::InvalidData);
         let tls = Some(ringwise::Tls::new("echo"));
         let dial = |to| {
@@ -219,7 +214,7 @@ fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
         assert!(listener.accept().await?.0.next_bytes(200_000).await? == pattern(200_000));
         let stream = dial(ringwise::Address::Ip(address(ECHO).parse()?)).await?;
         assert!(stream.tls_session().is_some());
-        move_while_receiving(stream, core).await
+        move_while_receiving(stream).await
     });
     real_cores::run(|| {
         let [certificate, key] =
@@ -280,26 +275,12 @@ fn all_cores_share_a_unix_listener() {
 }
 
 #[test]
-fn requests_keep_their_order_and_only_64_are_in_flight() {
+fn dropped_calls_run_in_order_beyond_the_bound_of_their_lane() {
     check(App::with_state(|| 0_u32), async |core| {
-        let start = |number: u32| {
-            let own = core.clone();
-            Box::pin(async move {
-                let reply = own.request(CoreId(1), &number, |count, number| {
-                    *count += 1;
-                    Reply::new(&(number.to_native() == *count))
-                });
-                *reply.await.get()
-            })
-        };
-        let mut requests: Vec<_> = (1..=300).map(start).collect();
-        // One poll starts all requests, so no reply can arrive in between.
-        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-        assert!(requests.iter_mut().all(|request| request.as_mut().poll(&mut cx).is_pending()));
-        assert_eq!(core.call(CoreId(1), |count| *count).await, 64);
-        for request in requests {
-            assert!(request.await);
+        for number in 0..10_000 {
+            drop(core.call(CoreId(1), move |count| *count += u32::from(number == *count)));
         }
+        assert_eq!(core.call(CoreId(1), |count| *count).await, 10_000);
         Ok(())
     });
 }
@@ -328,16 +309,15 @@ fn aborted_stream_is_an_error_for_its_peer() {
 fn shutdown_waits_for_the_cleanup_of_main_and_for_a_stream_that_it_moves() {
     let finished = Counter::default();
     let counter = finished.clone();
-    let app = App::new().main(async move |core| {
+    let app = App::new().main(async move |_| {
         let listener = TcpListener::bind(address(OTHER)).await?;
         let stream = TcpStream::connect(listener.local_addr()?).await?;
         until_shutdown(pending::<()>()).await;
         sleep(SECOND).await;
         let counter = counter.clone();
-        core.move_stream(stream, CoreId(1), async move |_stream, _| {
-            sleep(SECOND).await;
+        stream.move_to(CoreId(1), async move |_stream| {
+            ringwise::task::delay_shutdown(sleep(SECOND)).await;
             counter.add(1);
-            Ok(())
         });
         Ok(())
     });
