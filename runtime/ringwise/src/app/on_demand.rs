@@ -52,23 +52,23 @@ impl User for OnDemand {
 
 impl Guest for OnDemand {
     fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) {
-        self.with_client(|client| _ = client.on_open(conn, cx));
+        self.with_client(|client| client.on_open(conn, cx));
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
-        self.with_client(|client| _ = client.on_bytes(conn, input, cx));
+        self.with_client(|client| client.on_bytes(conn, input, cx));
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
-        self.with_client(|client| _ = client.on_writable(conn, cx));
+        self.with_client(|client| client.on_writable(conn, cx));
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) {
-        self.with_client(|client| _ = client.on_read_closed(conn, cx));
+        self.with_client(|client| client.on_read_closed(conn, cx));
     }
 
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
-        self.with_client(|client| _ = client.on_close(conn, reason, cx));
+        self.with_client(|client| client.on_close(conn, reason, cx));
     }
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) {

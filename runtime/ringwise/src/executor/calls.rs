@@ -1,4 +1,4 @@
-//! What the executor knows of the calls of shards. A call that needs no wait has no task of its own, and runs within the poll of another.
+//! Counts the calls of shards, and isolates them from the tasks that poll them. A call that needs no wait has no task of its own.
 
 use super::local_core::LocalCore;
 use super::task::Name;

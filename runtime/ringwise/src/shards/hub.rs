@@ -6,7 +6,7 @@
 
 use super::call::{Address, Envelope};
 use super::call_task::{CallTask, Unstarted};
-use super::lane::{Bundle, Lane};
+use super::lane::{Bundle, Lane, UNSTARTED_CALLS_MAX};
 use super::layout::SetId;
 use super::members::Members;
 use crate::executor::group::Group;
@@ -178,6 +178,12 @@ impl Hub {
         }
     }
 
+    /// Returns whether more calls are queued than the lanes allow. Only the calls of cores can exceed that bound.
+    fn has_excess_calls(&self, own: CoreId) -> bool {
+        let queued = self.arrived.borrow().len() + self.lanes[own.index()].borrow().queued_calls();
+        queued > self.lanes.len() * UNSTARTED_CALLS_MAX
+    }
+
     /// Returns the next call of this core or of another. The dispatcher alternates between the two, so that neither can starve.
     #[inline]
     fn next_call(&self, own: CoreId, prefers_own: bool) -> Option<(CoreId, Envelope)> {
@@ -216,7 +222,10 @@ async fn dispatch() {
                 break;
             }
         }
-        yield_now().await;
+        // Without a yield, the core takes no further input, and its queue of messages makes the other cores stop too.
+        if !hub.has_excess_calls(core.shard.core) {
+            yield_now().await;
+        }
     }
 }
 

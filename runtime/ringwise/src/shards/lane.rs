@@ -11,6 +11,7 @@ use std::mem;
 
 /// Further calls stay on the caller's core while this many bytes of calls have been sent, and are not known to have started.
 const UNSTARTED_BYTES_MAX: usize = 1 << 20;
+pub(super) const UNSTARTED_CALLS_MAX: usize = UNSTARTED_BYTES_MAX / JOB_BYTES;
 /// The starts of calls are reported together with other traffic. They cause a parcel of their own only from this many bytes on.
 const UNREPORTED_BYTES_MAX: usize = UNSTARTED_BYTES_MAX / 2;
 /// A lane keeps this many emptied vectors, unless they have room for more than [`SPARE_CAPACITY_MAX`] envelopes.
@@ -41,7 +42,8 @@ impl Lane {
     /// Returns false if the call is held back.
     #[inline]
     pub(super) fn push_call(&mut self, call: Envelope) -> bool {
-        let has_room = self.unstarted_bytes < UNSTARTED_BYTES_MAX;
+        // The call of a core cannot be withdrawn, so it must count in the runtime's back-pressure on the sockets instead.
+        let has_room = self.unstarted_bytes < UNSTARTED_BYTES_MAX || call.address.set == SetId::CORES;
         if has_room {
             self.unstarted_bytes += call.address.bytes;
             push(&mut self.next.calls, call, &mut self.spares);
@@ -49,6 +51,10 @@ impl Lane {
             self.held.push_back(call);
         }
         has_room
+    }
+
+    pub(super) fn queued_calls(&self) -> usize {
+        self.next.calls.len()
     }
 
     /// Takes the first call of the lane to this core itself.
@@ -91,8 +97,7 @@ impl Lane {
             return VecDeque::new();
         }
         let abandoned;
-        let may_withdraw = |call: &Envelope| call.address.set != SetId::CORES && call.is_abandoned(None);
-        (abandoned, self.held) = self.held.drain(..).partition(may_withdraw);
+        (abandoned, self.held) = self.held.drain(..).partition(|call| call.is_abandoned(None));
         self.held_after_sweep = self.held.len();
         abandoned
     }

@@ -286,6 +286,19 @@ fn dropped_calls_run_in_order_beyond_the_bound_of_their_lane() {
 }
 
 #[test]
+fn dropped_calls_do_not_pile_up_on_a_busy_core() {
+    let app = App::with_state(|| 0_u32).main(async |core| {
+        for round in 1..=30 {
+            (0..3000).for_each(|_| drop(core.call(CoreId(0), |count| *count += 1)));
+            ringwise::task::yield_now().await;
+            assert!(round * 3000 - core.state(|count| *count) < 30_000);
+        }
+        Ok(())
+    });
+    simulate(app, |sim| sim.run_until(|sim| sim.drained(NodeId(0))));
+}
+
+#[test]
 fn aborted_stream_is_an_error_for_its_peer() {
     let app = App::new()
         .accept(address(OTHER), async |mut client, _| client.next_bytes(1).await.map(|_| client.abort()));
