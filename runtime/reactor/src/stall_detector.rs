@@ -10,16 +10,15 @@
 //! warning is logged only if the program itself was slow, because preemption cannot be fixed in the program.
 
 mod run_delay;
-mod tsc_clock;
 
 use crate::timers::clock;
+use crate::timers::tsc_clock::TscClock;
 use hdrhistogram::Histogram;
 use machine::{CoreId, Event, Instant, Metrics};
 use run_delay::RunDelay;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tsc_clock::TscClock;
 
 /// The minimum interval between warnings, across all cores. Each warning reports how many warnings were suppressed
 /// since the previous one.

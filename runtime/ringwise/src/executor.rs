@@ -11,14 +11,16 @@
 
 mod budget;
 pub(crate) mod calls;
-mod cooperation;
+pub(crate) mod cooperation;
 mod engine;
 pub(crate) mod entered;
 pub(crate) mod fs;
 pub(crate) mod group;
+mod inbox;
 pub(crate) mod jobs;
 pub(crate) mod join_handle;
 mod local_core;
+mod lock;
 pub(crate) mod main_task;
 pub(crate) mod net;
 pub(crate) mod oneshot;
@@ -36,6 +38,7 @@ mod signal;
 mod sleep;
 mod task;
 mod tasks;
+pub(crate) mod ticket_queue;
 mod timers;
 #[cfg(feature = "tokio-runtime")]
 pub(crate) mod tokio_runtime;
@@ -45,10 +48,11 @@ mod wait_list;
 
 pub(crate) use engine::Executor;
 pub(crate) use local_core::{Job, LocalCore, Operation};
+pub(crate) use lock::Lock;
 pub(crate) use process::{Effect, Process};
 pub(crate) use run_queue::yield_once;
 pub(crate) use setup::{Program, Setup};
-pub(crate) use sleep::{Timer, unless};
+pub(crate) use sleep::{Timer, unless, yield_now};
 pub(crate) use task::{BoxFuture, Name, Role, Task, log_failure};
 pub(crate) use user::User;
 

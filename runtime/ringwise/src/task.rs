@@ -2,11 +2,13 @@
 //!
 //! The functions panic on a thread that is not a core.
 
+mod join_set;
+
 use crate::executor::LocalCore;
 pub use crate::executor::group::Group;
-pub use crate::executor::join_handle::{JoinError, JoinHandle};
-use crate::executor::{Name, Operation, Role, join_handle, unless, yield_once};
-use crate::time::{Duration, sleep};
+pub use crate::executor::join_handle::{AbortHandle, JoinError, JoinHandle};
+use crate::executor::{Name, Operation, Role, join_handle, unless};
+pub use join_set::JoinSet;
 use machine::{CoreId, WorkError};
 use std::panic::Location;
 use std::pin::pin;
@@ -117,8 +119,9 @@ pub async fn until_shutdown<F: IntoFuture>(future: F) -> Option<F::Output> {
     unless(pin!(LocalCore::current().wait_for_shutdown()), pin!(future.into_future())).await
 }
 
-/// Lets the other tasks, the sockets and the timers of this core run.
-pub async fn yield_now() {
-    // A group runs only briefly in each turn anyway, and would lose its share if its tasks slept.
-    if Group::current().is_some() { yield_once().await } else { sleep(Duration::ZERO).await }
+/// Lets the other ready tasks of this core run. Its sockets and timers are served after at most 10 µs of tasks that yield, but not
+/// necessarily before this call returns.
+#[inline]
+pub fn yield_now() -> impl Future<Output = ()> {
+    crate::executor::yield_now()
 }

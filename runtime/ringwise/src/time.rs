@@ -13,7 +13,7 @@ pub use interval::{Interval, MissedTickBehavior, interval, interval_at};
 pub use sleep::{Sleep, sleep, sleep_until};
 #[doc(no_inline)]
 pub use std::time::Duration;
-pub use timeout::{timeout, timeout_at};
+pub use timeout::{Timeout, timeout, timeout_at};
 pub use wall_clock::system_time;
 
 /// The error of a timeout.

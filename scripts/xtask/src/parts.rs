@@ -124,12 +124,16 @@ fn probes_on_tokio(root: &Path) -> Result<(), String> {
     run_captured(end_to_end::cargo_in_ecosystem(root, &["test", "-p", "probes", "--locked", "--quiet"]))
 }
 
-/// Tests the library's features `axum` and `tokio-runtime`, and its examples with third-party crates, if the library is selected.
+/// Tests the library's features `axum` and `tokio-runtime`, its examples with third-party crates, and `sync` with shuttle,
+/// if the library is selected.
 fn ecosystem(root: &Path, selection: &Selection) -> Result<(), String> {
     if !selection.includes_library() {
         return Ok(());
     }
-    run_captured(end_to_end::cargo_in_ecosystem(root, &["test", "--locked", "--quiet"]))
+    run_captured(end_to_end::cargo_in_ecosystem(
+        root,
+        &["test", "-p", "ecosystem", "-p", "wake_ups", "--locked", "--quiet"],
+    ))
 }
 
 /// Runs the tests of the reactor and the library under AddressSanitizer.

@@ -4,9 +4,14 @@ use std::time::Duration;
 
 /// The maximum number of polls and operations in a turn.
 const STEPS_MAX: u32 = 4096;
-/// The maximum number of polls in a turn, apart from one for each event. tokio looks at its sockets equally often.
+/// The maximum number of polls in a turn with input, apart from one for each event. tokio looks at its sockets equally often.
 const POLLS_MAX: u32 = 61;
-/// No task is polled once the polls of one event have taken this long.
+/// Those polls also end once the steps of one event have taken this long, because its replies wait for the end of the turn.
+pub(super) const POLLS_TIME_MAX: Duration = Duration::from_micros(200);
+/// A turn without input polls for this long instead. It is the time for which new input may wait. An empty turn takes about 1 µs, so a
+/// shorter time would waste more of the core.
+pub(super) const QUIET_TURN_TIME: Duration = Duration::from_micros(10);
+/// Not even further events get a poll once the steps of one event have taken this long.
 const EVENT_TIME_MAX: Duration = Duration::from_millis(1);
 
 pub(super) struct Budget {
@@ -19,6 +24,8 @@ impl Budget {
     pub(super) const FULL: Self = Self { steps: STEPS_MAX, polls: POLLS_MAX, has_time: true };
     /// Allows only the poll that each event grants.
     pub(super) const BUSY: Self = Self { polls: 0, ..Self::FULL };
+    /// Limits polls only by their time.
+    pub(super) const QUIET: Self = Self { polls: STEPS_MAX, ..Self::FULL };
 
     /// Grants the poll of the task that an event wakes, so that one turn can serve many connections.
     #[inline]
@@ -31,10 +38,14 @@ impl Budget {
         self.polls -= 1;
     }
 
+    /// The arguments are the time that the event has taken, and the time for which it may poll.
     #[inline]
-    pub(super) fn count_step(&mut self, event_time: Duration) {
+    pub(super) fn count_step(&mut self, nanos: u64, nanos_max: u64) {
         self.steps -= 1;
-        self.has_time &= event_time < EVENT_TIME_MAX;
+        if nanos >= nanos_max {
+            self.polls = 0;
+            self.has_time &= Duration::from_nanos(nanos) < EVENT_TIME_MAX;
+        }
     }
 
     #[inline]

@@ -1,5 +1,6 @@
 //! Counts the calls of shards, and isolates them from the tasks that poll them. A call that needs no wait has no task of its own.
 
+use super::cooperation;
 use super::local_core::LocalCore;
 use super::task::Name;
 use machine::Metrics;
@@ -33,7 +34,7 @@ impl LocalCore {
         let task = self.shutdown_watchers.current.take();
         let began = (!self.is_simulated).then(clock::coarse);
         // If the calls shared one limit, a free mutex would make a call yield to later ones.
-        let result = self.cooperation.separately(poll);
+        let result = cooperation::separately(poll);
         if let Some(took) = began.map(|began| clock::coarse().since(began))
             && took >= SLOW_CALL_MIN
         {

@@ -1,6 +1,7 @@
 //! The loop that polls the tasks of a core after each [event](events), and starts their operations.
 
 mod events;
+mod polls;
 mod rounds;
 mod stopping;
 
@@ -9,16 +10,15 @@ use super::jobs::{JOB_BYTES, Jobs};
 use super::local_core::{LocalCore, Operation, Scope};
 use super::net::Sockets;
 use super::pool::Pool;
-use super::run_queue::Woken;
 use super::scheduler::Scheduler;
 use super::setup::Setup;
 use super::shutdown::Shutdown;
-use super::task::{Role, Task};
+use super::task::Task;
 use super::tasks::Tasks;
 use super::udp::UdpSockets;
 use super::user::User;
-use machine::id::Key;
 use machine::{Context, Instant, RuntimeRequests, RuntimeStatus as _, TimerId, catch_panic};
+use polls::PollClock;
 use std::time::Duration;
 
 /// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
@@ -45,10 +45,13 @@ pub(crate) struct Executor {
     /// The time of this turn's first event.
     turn_began: Option<Instant>,
     budget: Budget,
+    clock: PollClock,
     scheduler: Scheduler,
     /// The number of polls so far, and its value at the end of the last turn.
     polls: u64,
     polls_before_turn: u64,
+    /// The number of tasks that had yielded at the end of the last turn.
+    yielded_before_turn: usize,
     shutdown: Shutdown,
     /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
     entered: Option<Scope>,
@@ -76,9 +79,11 @@ impl Executor {
             is_wake_due: false,
             turn_began: None,
             budget: Budget::FULL,
+            clock: PollClock::default(),
             scheduler: Scheduler::default(),
             polls: 0,
             polls_before_turn: 0,
+            yielded_before_turn: 0,
             shutdown: Shutdown::new(core.process.board().clone()),
             entered: (!core.is_simulated).then(|| core.enter()),
             core,
@@ -113,19 +118,31 @@ impl Executor {
     /// Continues all work that an event has made possible.
     pub(crate) fn advance(&mut self, user: &mut impl User, cx: &mut impl Context) {
         let _scope = self.enter();
+        self.begin_event(cx);
+        self.run_steps(user, cx);
+        self.end_event(user, cx);
+    }
+
+    #[inline]
+    fn begin_event(&mut self, cx: &impl Context) {
         self.turn_began.get_or_insert(cx.now());
         self.core.set_time(cx.clocks());
+        self.core.timers.begin_event(cx.now());
         self.budget.begin_event();
-        self.run_steps(user, cx);
+    }
+
+    /// Starts the remaining requests of the tasks, and sets the timer for their next work.
+    #[inline]
+    fn end_event(&mut self, user: &mut impl User, cx: &mut impl Context) {
         self.sockets.execute_requests(cx);
         self.core.files.start_waiting(cx);
         self.udp.start_waiting(&self.core.udp, cx);
-        let wake_at = if self.schedule_groups() {
-            // Groups run only when the timer fires, so frequent events must not postpone it.
+        let wake_at = if self.schedule_groups() || self.core.run_queue.yielded() > 0 {
+            // These tasks run only when the timer fires, so frequent events must not postpone it.
             let soon = cx.now() + CONTINUE_DELAY;
             Some(self.wake_at.map_or(soon, |wake_at| wake_at.min(soon)))
         } else if self.budget.has_polls() {
-            self.core.timers.earliest()
+            self.core.timers.wake_at()
         } else {
             Some(cx.now() + CONTINUE_DELAY)
         };
@@ -135,53 +152,6 @@ impl Executor {
         }
         if self.shutdown.is_under_way() && self.budget.has_steps() {
             self.advance_shutdown(user, cx);
-        }
-    }
-
-    fn run_steps(&mut self, user: &mut impl User, cx: &mut impl Context) {
-        let began = cx.now();
-        while self.budget.has_steps() && self.step(user, cx) {
-            self.budget.count_step(cx.now() - began);
-        }
-    }
-
-    /// Does one piece of work. Returns false if there is none.
-    fn step(&mut self, user: &mut impl User, cx: &mut impl Context) -> bool {
-        self.core.cooperation.begin_poll();
-        self.sockets.execute_requests(cx);
-        if let Some(operation) = self.core.next_operation() {
-            self.start_operation(operation, user, cx);
-        } else if !user.step(cx) {
-            match self.budget.has_polls().then(|| self.core.run_queue.pop()).flatten() {
-                Some(Woken::Task(task) | Woken::Grouped(task)) => {
-                    self.budget.count_poll();
-                    self.poll(task, cx);
-                }
-                Some(Woken::Buffers(conn)) => self.sockets.recount(conn, cx),
-                Some(Woken::Connection(conn)) => user.on_connection_woken(conn, cx),
-                None => return false,
-            }
-        }
-        true
-    }
-
-    fn poll(&mut self, task: Key, cx: &mut impl Context) {
-        self.polls += 1;
-        self.shutdown.count_poll();
-        self.core.shutdown_watchers.current.set(Some(task));
-        let has_ended = self.tasks.poll(task, |name| {
-            cx.runtime_requests().end_event_part(self.core.slow_call.take().as_ref().unwrap_or(name));
-        });
-        self.core.set_time(cx.clocks());
-        // A task that reacts to the shutdown gets time to clean up.
-        if self.core.shutdown.take_was_noticed() {
-            self.tasks.set_role(task, Role::Work);
-        }
-        if has_ended {
-            let was_watcher = self.core.shutdown_watchers.remove(task);
-            if self.tasks.remove(task) || was_watcher {
-                self.shutdown.count_work(self.core.run_queue.len());
-            }
         }
     }
 

@@ -1,42 +1,41 @@
 //! Passes the result of a task or a blocking closure to its handle, and a request to abort in the other direction.
 //!
-//! A task with a handle takes two allocations: one for its future, and one that its waker and its handle share.
+//! A task with a handle takes two allocations: one for its future, and one that it shares with its handle.
 
-use super::run_queue::Inbox;
-use super::task::{Header, Name, Role, Task};
+use super::lock::Lock;
+use super::task::{Name, Role, Task};
 use machine::{catch_panic, record_caught_panic};
-use reactor::{WakeHeader, WakerCell};
-use spin::mutex::SpinMutex;
+use reactor::{HeaderArc, SplitArc};
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::{fmt, io, mem};
 
 /// The result of a task. Dropping the handle leaves the task running. If `T` is `Send`, any thread can await or abort the task.
 pub struct JoinHandle<T>(Shared<T>);
 
+/// Aborts a task from any thread, without a claim to its result. Dropping it leaves the task running.
+#[derive(Clone)]
+pub struct AbortHandle(HeaderArc<Status>);
+
 /// The task's side of a handle. If it is dropped without a result, the task counts as cancelled.
 pub(crate) struct Completion<T> {
     shared: Shared<T>,
-    is_finished: bool,
 }
 
-/// The stage is `Abandoned` once the handle is gone, so the cell leaks nothing.
-type Shared<T> = WakerCell<Header, StageLock<T>>;
+/// The stage is `Abandoned` once the handle is gone, so nothing leaks.
+type Shared<T> = SplitArc<Status, Lock<Stage<T>>>;
 
-/// It is held for a few instructions, and takes half as many atomic ones as a `Mutex`. A panic cannot leave a stage half changed.
-type StageLock<T> = AssertUnwindSafe<SpinMutex<Stage<T>, YieldThread>>;
-
-/// Lets the holder of a lock run, in case it shares the CPU.
-pub(crate) struct YieldThread;
-
-impl spin::RelaxStrategy for YieldThread {
-    fn relax() {
-        std::thread::yield_now();
-    }
+/// The part of a task that any thread may use, whatever its result is.
+#[derive(Default)]
+struct Status {
+    is_aborted: AtomicBool,
+    is_finished: AtomicBool,
+    /// The waker of a task that has waited.
+    task: Lock<Option<Waker>>,
 }
 
 enum Stage<T> {
@@ -53,40 +52,48 @@ pin_project_lite::pin_project! {
         #[pin]
         future: Option<F>,
         completion: Completion<F::Output>,
+        has_waited: bool,
     }
 }
 
 /// The reason why a task has no result: it has panicked, or was cancelled.
 pub struct JoinError {
-    /// The mutex only makes the error `Sync`.
-    panic: Option<Mutex<Box<dyn Any + Send>>>,
+    /// The mutex only makes the error `Sync`. The outer box keeps results small, which makes them faster to move.
+    panic: Option<Box<Mutex<Box<dyn Any + Send>>>>,
 }
 
 #[inline]
 pub(crate) fn channel<T>() -> (Completion<T>, JoinHandle<T>) {
-    let [shared, handle] = Shared::new(Header::new(None), running());
-    (Completion { shared, is_finished: false }, JoinHandle(handle))
-}
-
-/// Returns a local task for the core with this inbox, and its handle. It is cheaper than [`channel`] and [`Completion::into_task`].
-#[track_caller]
-#[inline]
-pub(super) fn task<F: Future + 'static>(future: F, inbox: Arc<Inbox>) -> (Task, JoinHandle<F::Output>) {
-    let [shared, waker, handle] = Shared::new(Header::new(Some(inbox)), running());
-    (Completion { shared, is_finished: false }.into_task_with(waker, future), JoinHandle(handle))
+    let [shared, handle] = Shared::pair(Status::default(), Lock::new(Stage::Running(None)));
+    (Completion { shared }, JoinHandle(handle))
 }
 
 impl<T> JoinHandle<T> {
     /// Cancels the task at its current `await`. It has no effect on a task that has ended, or on a blocking closure that has started.
     pub fn abort(&self) {
-        self.0.header().is_aborted.store(true, Ordering::Release);
-        self.0.header().wake();
+        self.0.header().abort();
+    }
+
+    /// Returns a handle that can only abort the task.
+    #[must_use]
+    pub fn abort_handle(&self) -> AbortHandle {
+        AbortHandle(self.0.header().clone())
     }
 
     /// Returns whether the task has ended, and has dropped its variables.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        matches!(*self.0.body().lock(), Stage::Finished(_))
+        self.0.header().is_finished()
+    }
+
+    /// Wakes `waker` exactly once, as soon as the task has ended. A later poll of the handle cancels this.
+    pub(crate) fn wake_when_finished(&mut self, waker: Waker) {
+        let mut waker = Some(waker);
+        let _earlier = self.with_stage(|stage| match stage {
+            Stage::Running(joiner) => mem::replace(joiner, waker.take()),
+            Stage::Finished(_) | Stage::Abandoned => None,
+        });
+        waker.into_iter().for_each(Waker::wake);
     }
 
     pub(crate) fn take_result(&self) -> Option<Result<T, JoinError>> {
@@ -96,7 +103,7 @@ impl<T> JoinHandle<T> {
         }
     }
 
-    /// Needs no lock once the task and its wakers are gone.
+    /// Needs no lock once the task and its other handles are gone.
     #[inline]
     fn with_stage<R>(&mut self, access: impl FnOnce(&mut Stage<T>) -> R) -> R {
         match self.0.body_mut() {
@@ -109,6 +116,7 @@ impl<T> JoinHandle<T> {
 impl<T> Future for JoinHandle<T> {
     type Output = Result<T, JoinError>;
 
+    #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.get_mut().with_stage(|stage| {
             match stage {
@@ -137,6 +145,47 @@ impl<T> fmt::Debug for JoinHandle<T> {
     }
 }
 
+impl AbortHandle {
+    /// See [`JoinHandle::abort`].
+    pub fn abort(&self) {
+        self.0.abort();
+    }
+
+    /// See [`JoinHandle::is_finished`].
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
+}
+
+impl fmt::Debug for AbortHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AbortHandle").finish_non_exhaustive()
+    }
+}
+
+impl Status {
+    #[inline]
+    fn abort(&self) {
+        self.is_aborted.store(true, Ordering::Release);
+        let task = self.task.lock().take();
+        task.filter(|_| !self.is_finished()).into_iter().for_each(Waker::wake);
+    }
+
+    #[inline]
+    fn is_finished(&self) -> bool {
+        self.is_finished.load(Ordering::Acquire)
+    }
+
+    /// Lets an abort wake the task. The lock ensures that the abort sees the waker, or that this call sees the abort.
+    fn set_task(&self, waker: &Waker) {
+        *self.task.lock() = Some(waker.clone());
+        if self.is_aborted.load(Ordering::Acquire) {
+            waker.wake_by_ref();
+        }
+    }
+}
+
 impl<T> Completion<T> {
     /// Returns the local task that runs a future for this handle.
     #[track_caller]
@@ -145,23 +194,12 @@ impl<T> Completion<T> {
     where
         T: 'static,
     {
-        let waker = self.shared.clone();
-        self.into_task_with(waker, future)
+        Task::new(Role::Local, Name::of_caller(), Box::pin(self.run(future)))
     }
 
-    #[track_caller]
-    #[inline]
-    fn into_task_with(self, waker: Shared<T>, future: impl Future<Output = T> + 'static) -> Task
-    where
-        T: 'static,
-    {
-        let future = Box::pin(self.run(future));
-        Task { role: Role::Local, name: Name::of_caller(), group: None, future, waker: waker.into_waker() }
-    }
-
-    /// Like [`into_task`](Self::into_task), for a future that another task polls. An abort does not wake that task.
+    /// Like [`into_task`](Self::into_task), for a future that another task polls. An abort wakes only the task that has polled it first.
     pub(crate) fn run<F: Future<Output = T>>(self, future: F) -> Joinable<F> {
-        Joinable { future: Some(future), completion: self }
+        Joinable { future: Some(future), completion: self, has_waited: false }
     }
 
     /// Calls a closure, unless it has been aborted.
@@ -175,9 +213,10 @@ impl<T> Completion<T> {
         self.shared.header().is_aborted.load(Ordering::Acquire)
     }
 
+    #[inline]
     pub(crate) fn finish(&mut self, result: Result<T, JoinError>) {
-        self.is_finished = true;
         let mut stage = self.shared.body().lock();
+        self.shared.header().is_finished.store(true, Ordering::Release);
         if let Stage::Running(joiner) = &mut *stage {
             let joiner = joiner.take();
             *stage = Stage::Finished(Some(result));
@@ -189,7 +228,7 @@ impl<T> Completion<T> {
 
 impl<T> Drop for Completion<T> {
     fn drop(&mut self) {
-        if !self.is_finished {
+        if !self.shared.header().is_finished() {
             self.finish(Err(JoinError { panic: None }));
         }
     }
@@ -204,9 +243,16 @@ impl<F: Future> Future for Joinable<F> {
         let result = if this.completion.is_aborted() {
             Err(JoinError { panic: None })
         } else {
-            ready!(
-                catch(|| future.poll(cx)).map_or_else(|panic| Poll::Ready(Err(panic)), |poll| poll.map(Ok))
-            )
+            match catch(|| future.poll(cx)) {
+                Ok(Poll::Ready(output)) => Ok(output),
+                Ok(Poll::Pending) => {
+                    if !mem::replace(this.has_waited, true) {
+                        this.completion.shared.header().set_task(cx.waker());
+                    }
+                    return Poll::Pending;
+                }
+                Err(panic) => Err(panic),
+            }
         };
         this.completion.finish(catch(|| this.future.set(None)).and(result));
         Poll::Ready(())
@@ -270,15 +316,11 @@ pub(crate) async fn await_each<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
 }
 
 /// Like `catch_panic`, but keeps the payload.
+#[inline]
 pub(crate) fn catch<R>(work: impl FnOnce() -> R) -> Result<R, JoinError> {
     let caught =
         catch_panic(|| catch_unwind(AssertUnwindSafe(work))).expect("the inner call catches every panic");
     caught
         .inspect_err(|panic| _ = record_caught_panic(&**panic))
-        .map_err(|panic| JoinError { panic: Some(Mutex::new(panic)) })
-}
-
-#[inline]
-fn running<T>() -> StageLock<T> {
-    AssertUnwindSafe(SpinMutex::new(Stage::Running(None)))
+        .map_err(|panic| JoinError { panic: Some(Box::new(Mutex::new(panic))) })
 }

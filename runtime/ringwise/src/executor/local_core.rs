@@ -1,7 +1,6 @@
 //! The handle through which a task uses the executor of its core.
 
 use super::calls::{CallCounts, SlowCall};
-use super::cooperation::Cooperation;
 use super::entered::Entered;
 use super::fs::FileQueue;
 use super::group::Group;
@@ -75,7 +74,6 @@ pub(crate) struct Shared {
     pub(crate) shutdown_watchers: ShutdownWatchers,
     pub(crate) rng: RefCell<Rng>,
     pub(super) run_queue: Rc<RunQueue>,
-    pub(crate) cooperation: Cooperation,
     pub(crate) call_counts: CallCounts,
     pub(super) slow_call: SlowCall,
     /// The number of this core's unanswered calls for which a shutdown waits.
@@ -120,6 +118,22 @@ impl LocalCore {
         CURRENT.try_with(|current| current.borrow().clone()).ok()?
     }
 
+    /// Returns the virtual time if this thread is a simulated core.
+    #[inline]
+    pub(crate) fn simulated_time() -> Option<Instant> {
+        Self::try_current().filter(|core| core.is_simulated).map(|core| core.now().at)
+    }
+
+    /// Wakes a task that yields, once the other tasks have run.
+    pub(super) fn defer(&self, waker: &Waker) {
+        // A group has its own rounds, and a shutdown needs all ready tasks in one queue.
+        if self.is_simulated || self.is_shutting_down() || Group::current().is_some() {
+            waker.wake_by_ref();
+        } else {
+            self.run_queue.defer(waker.clone());
+        }
+    }
+
     #[inline]
     pub(crate) fn queue(&self, operation: Operation) {
         self.operations.borrow_mut().push_back(operation);
@@ -139,8 +153,8 @@ impl LocalCore {
         group: Option<Group>,
         future: F,
     ) -> JoinHandle<F::Output> {
-        let (task, handle) = join_handle::task(future, self.run_queue.share_inbox());
-        self.queue(Operation::Spawn(task.in_group(group)));
+        let (completion, handle) = join_handle::channel();
+        self.queue(Operation::Spawn(completion.into_task(future).in_group(group)));
         handle
     }
 
@@ -226,9 +240,10 @@ impl LocalCore {
         now
     }
 
-    /// Returns the time from which a new timer counts. Unlike [`now`](Self::now), it includes the work of the current poll.
+    /// Unlike [`now`](Self::now), this time includes the work of the current poll. It is exact to a few microseconds.
+    #[inline]
     pub(crate) fn read_clock(&self) -> Instant {
-        if self.is_simulated { self.now().at } else { clock::instant() }
+        if self.is_simulated { self.now().at } else { clock::estimate() }
     }
 
     /// Returns a number that is unique on this core.
@@ -257,9 +272,10 @@ impl LocalCore {
 impl LocalCore {
     /// The core is simulated unless it has a `process`. `waker` makes it check its run queue.
     pub(super) fn new(process: Option<Process>, waker: Waker, cx: &impl Context) -> Self {
+        let is_simulated = process.is_none();
         Self(Rc::new(Shared {
             shard: cx.shard(),
-            is_simulated: process.is_none(),
+            is_simulated,
             process: process.unwrap_or_else(|| Process::simulated(cx.core())),
             shutdown_watchers: ShutdownWatchers::default(),
             rng: RefCell::new(cx.seed().stream("handlers")),
@@ -267,8 +283,7 @@ impl LocalCore {
                 waker,
                 cx.runtime_status().varies_order().then(|| cx.seed().stream("order")),
             ),
-            cooperation: Cooperation::default(),
-            timers: Timers::new(cx.now()),
+            timers: Timers::new(cx.now(), is_simulated),
             call_counts: CallCounts::default(),
             slow_call: SlowCall::default(),
             awaited_calls: Cell::new(0),
@@ -308,5 +323,6 @@ impl LocalCore {
     pub(super) fn begin_shutdown(&self, deadline: Instant) {
         self.shutdown_deadline.set(deadline);
         self.shutdown.raise();
+        self.run_queue.resume(usize::MAX);
     }
 }

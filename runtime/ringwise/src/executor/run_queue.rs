@@ -1,22 +1,24 @@
-//! The queue of a core's woken tasks. A wake-up on the same core takes no lock. Other threads and cores use the queue's inbox.
+//! The queue of a core's woken tasks. A wake-up on the same core takes no lock. Other threads and cores use the queue's [inbox](super::inbox).
+//!
+//! The waker of a task is a number, which consists of the inbox's id and the task's slot. A waker that has outlived its task causes at most
+//! a needless poll of the next task in that slot.
 
 use super::entered::Entered;
+use super::inbox::{Arrival, Inbox};
 use machine::id::Key;
 use machine::{ConnId, Rng};
+use reactor::{WakeByNumber, number_waker};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Poll, Wake, Waker};
 
 /// One in this many wake-ups is denied its priority, so that the other tasks cannot starve.
 const PRIORITY_PERIOD: u32 = 128;
 /// In a simulation that varies the order, one in this many turns is [busy](RunQueue::draws_busy_turn).
 const BUSY_TURN_PERIOD: u64 = 8;
-/// The maximum number of spare references to an inbox. They take 32 KiB.
-const SPARE_INBOXES_MAX: usize = 4096;
 
 thread_local! {
     static RUNNING: RefCell<Option<Rc<RunQueue>>> = const { RefCell::new(None) };
@@ -37,23 +39,16 @@ pub(super) struct RunQueue {
     woken: RefCell<VecDeque<Woken>>,
     /// The tasks of groups, which bypass `woken` on their way to the scheduler.
     grouped: RefCell<VecDeque<Key>>,
+    /// The wakers of the tasks that have yielded, and are not in `woken` yet.
+    yielded: RefCell<VecDeque<Waker>>,
+    /// For each slot, the entry that a wake-up queues. There is none if the slot is free, or if its task is already queued.
+    waiting: RefCell<Vec<Option<Woken>>>,
     ignores_groups: Cell<bool>,
     /// The number of wake-ups with priority since the last denial.
     prioritized: Cell<u32>,
     /// Chooses the next task in a simulation that varies their order.
     shuffler: RefCell<Option<Rng>>,
     pub(super) inbox: Arc<Inbox>,
-    /// The references of tasks that have ended. A new task that reuses one saves two atomic instructions.
-    spare_inboxes: RefCell<Vec<Arc<Inbox>>>,
-}
-
-/// The part of a queue that wakers refer to.
-pub(super) struct Inbox {
-    woken: Mutex<Vec<Woken>>,
-    /// Whether `woken` has entries. It is written under the lock, and lets the core skip the lock.
-    has_woken: AtomicBool,
-    /// Wakes the core itself, which may be asleep.
-    core: Waker,
 }
 
 struct ConnectionWaker {
@@ -63,15 +58,15 @@ struct ConnectionWaker {
 
 impl RunQueue {
     pub(super) fn new(core: Waker, shuffler: Option<Rng>) -> Rc<Self> {
-        let inbox = Inbox { woken: Mutex::default(), has_woken: AtomicBool::new(false), core };
         Rc::new(Self {
             woken: RefCell::default(),
             grouped: RefCell::default(),
+            yielded: RefCell::default(),
+            waiting: RefCell::default(),
             ignores_groups: Cell::new(false),
             prioritized: Cell::new(0),
             shuffler: RefCell::new(shuffler),
-            inbox: Arc::new(inbox),
-            spare_inboxes: RefCell::default(),
+            inbox: Inbox::new(core),
         })
     }
 
@@ -80,9 +75,49 @@ impl RunQueue {
         Entered::new(&RUNNING, self.clone())
     }
 
+    /// Returns the waker of a task.
+    #[inline(never)]
+    pub(super) fn waker(&self, task: Key) -> Waker {
+        number_waker::<Self>((self.inbox.id as usize) << u32::BITS | task.index as usize)
+    }
+
+    /// Sets the entry that the next wake-up of a task queues.
     #[inline]
-    pub(super) fn share_inbox(&self) -> Arc<Inbox> {
-        self.spare_inboxes.borrow_mut().pop().unwrap_or_else(|| self.inbox.clone())
+    pub(super) fn set_waiting(&self, task: Key, entry: Option<Woken>) {
+        let mut waiting = self.waiting.borrow_mut();
+        if waiting.len() <= task.index as usize {
+            waiting.resize(task.index as usize + 1, None);
+        }
+        waiting[task.index as usize] = entry;
+    }
+
+    pub(super) fn is_waiting(&self, task: Key) -> bool {
+        self.waiting.borrow().get(task.index as usize).is_some_and(Option::is_some)
+    }
+
+    #[inline]
+    fn wake_slot(&self, slot: u32) {
+        if let Some(entry) = self.waiting.borrow_mut().get_mut(slot as usize).and_then(Option::take) {
+            self.append(entry);
+        }
+    }
+
+    /// Keeps the waker of a task that yields.
+    #[inline]
+    pub(super) fn defer(&self, waker: Waker) {
+        self.yielded.borrow_mut().push_back(waker);
+    }
+
+    #[inline]
+    pub(super) fn yielded(&self) -> usize {
+        self.yielded.borrow().len()
+    }
+
+    /// Wakes at most `count_max` of the tasks that have yielded, in order. Returns whether there were any.
+    #[inline]
+    pub(super) fn resume(&self, count_max: usize) -> bool {
+        let next = || self.yielded.borrow_mut().pop_front();
+        std::iter::from_fn(next).take(count_max).map(Waker::wake).count() > 0
     }
 
     /// Returns a waker that queues [`Woken::Connection`] each time that it is woken.
@@ -163,22 +198,47 @@ impl RunQueue {
 
     #[inline]
     fn empty_inbox(&self) {
-        if self.inbox.has_woken.load(Ordering::Acquire) {
+        if self.inbox.has_arrivals() {
             self.take_arrivals();
         }
     }
 
     #[inline(never)]
     fn take_arrivals(&self) {
-        let mut arrived = self.inbox.lock();
-        arrived.drain(..).for_each(|entry| self.append(entry));
-        self.inbox.has_woken.store(false, Ordering::Release);
+        self.inbox.drain(|arrival| match arrival {
+            Arrival::Slot(slot) => self.wake_slot(slot),
+            Arrival::Entry(entry) => self.append(entry),
+        });
+    }
+
+    /// Calls `wake` if this thread runs the core with this inbox, and returns whether it does.
+    #[inline]
+    fn wake_locally(inbox: u32, wake: impl FnOnce(&Self)) -> bool {
+        let is_local = RUNNING.try_with(|running| {
+            let running = running.borrow();
+            let own = running.as_deref().filter(|queue| queue.inbox.id == inbox);
+            own.inspect(|queue| queue.empty_inbox()).map(wake).is_some()
+        });
+        is_local == Ok(true)
+    }
+}
+
+impl WakeByNumber for RunQueue {
+    #[inline]
+    fn wake(number: usize) {
+        let (inbox, slot) = ((number >> u32::BITS) as u32, number as u32);
+        if !Self::wake_locally(inbox, |queue| queue.wake_slot(slot)) {
+            Inbox::wake_slot(inbox, slot);
+        }
     }
 }
 
 impl Wake for ConnectionWaker {
     fn wake(self: Arc<Self>) {
-        self.inbox.wake(Woken::Connection(self.conn));
+        let entry = Woken::Connection(self.conn);
+        if !RunQueue::wake_locally(self.inbox.id, |queue| queue.append(entry)) {
+            self.inbox.send(entry);
+        }
     }
 }
 
@@ -193,51 +253,4 @@ pub(crate) async fn yield_once() {
         Poll::Pending
     })
     .await;
-}
-
-impl Inbox {
-    /// Queues an entry from any thread.
-    #[inline]
-    pub(super) fn wake(self: &Arc<Self>, entry: Woken) {
-        let is_queued = RUNNING.try_with(|running| {
-            let running = running.borrow();
-            let own = running.as_ref().filter(|queue| Arc::ptr_eq(&queue.inbox, self));
-            own.map(|queue| queue.push(entry)).is_some()
-        });
-        if is_queued != Ok(true) {
-            self.send(entry);
-        }
-    }
-
-    /// Keeps this reference for [`RunQueue::share_inbox`] if this thread runs the inbox's core, and drops it otherwise.
-    #[inline]
-    pub(super) fn release(self: Arc<Self>) {
-        let _ = RUNNING.try_with(|running| {
-            if let Some(queue) = running.borrow().as_ref().filter(|queue| Arc::ptr_eq(&queue.inbox, &self)) {
-                let mut spare = queue.spare_inboxes.borrow_mut();
-                if spare.len() < SPARE_INBOXES_MAX {
-                    spare.push(self);
-                }
-            }
-        });
-    }
-
-    /// Queues an entry, and causes an event on the core. A burst costs at most one system call.
-    pub(super) fn send(&self, entry: Woken) {
-        let mut woken = self.lock();
-        woken.push(entry);
-        let is_first = !self.has_woken.swap(true, Ordering::Release);
-        drop(woken);
-        if is_first {
-            self.core.wake_by_ref();
-        }
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.lock().len()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Woken>> {
-        self.woken.lock().expect("nothing panics while the inbox is locked")
-    }
 }

@@ -1,5 +1,6 @@
 //! Futures that wait for a time, or that end early.
 
+use super::group::Group;
 use super::local_core::LocalCore;
 use super::timers::Registration;
 use machine::Instant;
@@ -15,8 +16,13 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
+    #[inline]
     pub(crate) fn new(deadline: Instant) -> Self {
         Self { deadline, registration: None }
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        self.deadline
     }
 
     /// Changes the deadline. A task of this core that waits for the timer need not poll it again.
@@ -40,9 +46,30 @@ impl Future for Timer {
 }
 
 impl Drop for Timer {
+    #[inline]
     fn drop(&mut self) {
-        self.cancel();
+        if self.registration.is_some() {
+            self.cancel();
+        }
     }
+}
+
+/// Lets the other tasks run, and soon also the sockets and the timers.
+#[inline]
+pub(crate) fn yield_now() -> impl Future<Output = ()> {
+    let (mut has_yielded, mut timer) = (false, None);
+    poll_fn(move |cx| {
+        if !std::mem::replace(&mut has_yielded, true) {
+            let core = LocalCore::current();
+            // Simulated time passes only while tasks sleep. A group would lose its share if its tasks slept.
+            if !core.is_simulated || Group::current().is_some() {
+                core.defer(cx.waker());
+                return Poll::Pending;
+            }
+            timer = Some(Timer::new(core.now().at));
+        }
+        timer.as_mut().map_or(Poll::Ready(()), |timer| Pin::new(timer).poll(cx))
+    })
 }
 
 /// Returns the output of `future`, or `None` if `interruption` completes while `future` waits.

@@ -1,15 +1,12 @@
-//! A task: its future, its waker, its part in a shutdown, and the name under which the log reports it.
+//! A task: its future, its part in a shutdown, and the name under which the log reports it.
 
 use super::group::Group;
-use super::run_queue::{Inbox, Woken};
+use super::run_queue::Woken;
 use machine::id::Key;
-use reactor::{HeaderWaker, WakeHeader, WakerCell};
 use std::fmt::{self, Display};
 use std::panic::Location;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -18,8 +15,8 @@ pub(crate) struct Task {
     pub(super) name: Name,
     pub(super) group: Option<Group>,
     pub(super) future: BoxFuture<()>,
-    /// It is kept, so that a poll changes no reference count.
-    pub(super) waker: HeaderWaker<Header>,
+    /// Whether its last poll was short.
+    pub(super) is_quick: bool,
 }
 
 /// How a shutdown treats a task.
@@ -47,27 +44,11 @@ pub(crate) enum Name {
     CallAt(&'static Location<'static>),
 }
 
-/// The part of a task that any thread may use.
-pub(super) struct Header {
-    inbox: Home,
-    /// The task's key on its core. Like `is_grouped`, it is set before the first poll, which publishes both through `is_queued`.
-    key: AtomicU64,
-    is_grouped: AtomicBool,
-    pub(super) is_queued: AtomicBool,
-    pub(super) is_aborted: AtomicBool,
-}
-
-/// The inbox of a task's core. Setting a `OnceLock` takes two atomic instructions, so it is used only if necessary.
-enum Home {
-    Known(Arc<Inbox>),
-    Later(OnceLock<Arc<Inbox>>),
-}
-
 impl Task {
     /// Creates a task without a handle. Its panic is only logged.
+    #[inline]
     pub(crate) fn new(role: Role, name: Name, future: BoxFuture<()>) -> Self {
-        let [cell] = WakerCell::new(Header::new(None), ());
-        Self { role, name, group: None, future, waker: cell.into_waker() }
+        Self { role, name, group: None, future, is_quick: false }
     }
 
     #[inline]
@@ -86,9 +67,10 @@ impl Task {
         self
     }
 
+    /// Returns the task's entry for the run queue.
     #[inline]
-    pub(super) fn header(&self) -> &Header {
-        self.waker.header()
+    pub(super) fn entry(&self, key: Key) -> Woken {
+        if self.group.is_some() { Woken::Grouped(key) } else { Woken::Task(key) }
     }
 }
 
@@ -122,59 +104,6 @@ impl Display for Name {
 fn library_module(place: &Location<'static>) -> Option<&'static str> {
     let sources = file!().strip_suffix("executor/task.rs")?;
     place.file().strip_prefix(sources)?.split(['/', '.']).next()
-}
-
-impl Header {
-    /// A new task counts as queued, because its first poll needs no wake-up.
-    #[inline]
-    pub(super) fn new(inbox: Option<Arc<Inbox>>) -> Self {
-        Self {
-            inbox: inbox.map_or(Home::Later(OnceLock::new()), Home::Known),
-            key: AtomicU64::new(0),
-            is_grouped: AtomicBool::new(false),
-            is_queued: AtomicBool::new(true),
-            is_aborted: AtomicBool::new(false),
-        }
-    }
-
-    /// Records where the task runs, and returns its entry for the queue.
-    #[inline]
-    pub(super) fn place(&self, inbox: &Arc<Inbox>, key: Key, is_grouped: bool) -> Woken {
-        if let Home::Later(home) = &self.inbox {
-            assert!(home.set(inbox.clone()).is_ok(), "a task is spawned only once");
-        }
-        self.key.store(key.to_bits(), Ordering::Relaxed);
-        self.is_grouped.store(is_grouped, Ordering::Relaxed);
-        self.entry()
-    }
-
-    #[inline]
-    fn entry(&self) -> Woken {
-        let key = Key::from_bits(self.key.load(Ordering::Relaxed));
-        if self.is_grouped.load(Ordering::Relaxed) { Woken::Grouped(key) } else { Woken::Task(key) }
-    }
-}
-
-impl Drop for Header {
-    #[inline]
-    fn drop(&mut self) {
-        if let Home::Known(inbox) = std::mem::replace(&mut self.inbox, Home::Later(OnceLock::new())) {
-            inbox.release();
-        }
-    }
-}
-
-impl WakeHeader for Header {
-    #[inline]
-    fn wake(&self) {
-        if !self.is_queued.swap(true, Ordering::AcqRel) {
-            let inbox = match &self.inbox {
-                Home::Known(inbox) => inbox,
-                Home::Later(home) => home.get().expect("only a task that has been polled is not queued"),
-            };
-            inbox.wake(self.entry());
-        }
-    }
 }
 
 /// Control characters are replaced by spaces, because the error may contain text from a client, who could otherwise forge log lines.

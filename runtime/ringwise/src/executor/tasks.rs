@@ -1,13 +1,14 @@
 //! The tasks of one core. They are polled during the service's events, in the order in which they were woken. This order makes them as
 //! deterministic in a simulation as any other service.
 
+use super::cooperation;
 use super::group::Group;
 use super::run_queue::{RunQueue, Woken};
-use super::task::{Name, Role, Task, log_failure};
+use super::task::{Role, Task, log_failure};
 use machine::id::Key;
-use machine::{Slab, catch_panic};
+use machine::{Instant, Slab, catch_panic};
+use std::mem::ManuallyDrop;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 pub(super) struct Tasks {
@@ -35,7 +36,7 @@ impl Tasks {
     #[inline]
     pub(super) fn spawn(&mut self, task: Task) {
         self.unfinished += usize::from(task.role == Role::Work);
-        let entry = task.header().place(&self.queue.inbox, self.tasks.next_key(), task.group.is_some());
+        let entry = task.entry(self.tasks.next_key());
         self.tasks.insert(task);
         self.queue.push(entry);
     }
@@ -45,7 +46,7 @@ impl Tasks {
     }
 
     #[cfg(feature = "test")]
-    pub(super) fn names(&self) -> impl Iterator<Item = &Name> {
+    pub(super) fn names(&self) -> impl Iterator<Item = &super::Name> {
         self.tasks.iter().map(|(_, task)| &task.name)
     }
 
@@ -65,10 +66,9 @@ impl Tasks {
         }
     }
 
-    /// Queues every woken task once more. Another thread may have marked a task as woken without having queued it yet.
+    /// Queues every woken task once more. The scheduler of groups may have held its entry.
     pub(super) fn requeue_woken(&self) {
-        for (key, _) in self.tasks.iter().filter(|(_, task)| task.header().is_queued.load(Ordering::Acquire))
-        {
+        for (key, _) in self.tasks.iter().filter(|(key, _)| !self.queue.is_waiting(*key)) {
             self.queue.push(Woken::Task(key));
         }
     }
@@ -82,13 +82,20 @@ impl Tasks {
         }
     }
 
-    /// Polls a task, and then passes its name to `polled`. Returns whether the task has ended. The caller must then remove it.
+    /// Polls a task, and then passes it to `polled`. Returns whether the task has ended. The caller must then remove it.
     #[inline]
-    pub(super) fn poll(&mut self, key: Key, polled: impl FnOnce(&Name)) -> bool {
+    pub(super) fn poll(&mut self, key: Key, now: Instant, polled: impl FnOnce(&mut Task)) -> bool {
         let Some(task) = self.tasks.get_mut(key) else { return false };
-        task.header().is_queued.swap(false, Ordering::AcqRel);
-        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(task.waker.waker())));
-        polled(&task.name);
+        self.queue.set_waiting(key, Some(task.entry(key)));
+        if task.is_quick {
+            cooperation::begin_quick_poll(now);
+        } else {
+            cooperation::begin_poll();
+        }
+        // Dropping this waker would only cost a call.
+        let waker = ManuallyDrop::new(self.queue.waker(key));
+        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&waker)));
+        polled(task);
         if let Err(panic) = &poll {
             log_failure(&task.name, format_args!("it panicked: {panic}"));
         }
@@ -101,6 +108,7 @@ impl Tasks {
         let was_work = self.role(key) == Some(Role::Work);
         self.unfinished -= usize::from(was_work);
         self.finished += u64::from(was_work);
+        self.queue.set_waiting(key, None);
         self.tasks.discard(key);
         was_work
     }

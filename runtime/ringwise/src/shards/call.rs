@@ -5,12 +5,11 @@
 use super::hub::Hub;
 use super::layout::SetId;
 use crate::executor::calls::Place;
+use crate::executor::cooperation::poll_cooperatively;
 use crate::executor::group::Group;
-use crate::executor::join_handle::{self, JoinError, JoinHandle, YieldThread, catch};
-use crate::executor::{BoxFuture, LocalCore};
-use crate::sync::yielding::poll_cooperatively;
+use crate::executor::join_handle::{self, JoinError, JoinHandle, catch};
+use crate::executor::{BoxFuture, LocalCore, Lock};
 use prefetch_index::prefetch_index;
-use spin::mutex::SpinMutex;
 use std::any::Any;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
@@ -57,10 +56,9 @@ pub(super) struct Envelope {
     slot: Option<Arc<dyn Content>>,
 }
 
-/// It is held for a few instructions, and never while the program's code runs.
-type Lock<T> = SpinMutex<T, YieldThread>;
 type Outcome<R> = Result<io::Result<R>, JoinError>;
 
+/// Its lock is held for a few instructions, and never while the program's code runs.
 struct Slot<R, B: ?Sized> {
     outcome: Option<Outcome<R>>,
     is_answered: bool,

@@ -12,11 +12,9 @@ pub struct Instant(std::time::Instant);
 impl Instant {
     /// Reads the clock. Outside a task, that is always the real clock.
     #[must_use]
+    #[inline]
     pub fn now() -> Self {
-        match LocalCore::try_current().filter(|core| core.is_simulated) {
-            Some(core) => Self::from_core(core.now().at),
-            None => Self(std::time::Instant::now()),
-        }
+        LocalCore::simulated_time().map_or_else(|| Self(std::time::Instant::now()), Self::from_core)
     }
 
     /// Returns the time that has passed since this instant, or zero if it is in the future.
@@ -29,6 +27,30 @@ impl Instant {
     #[must_use]
     pub fn duration_since(&self, earlier: Self) -> Duration {
         *self - earlier
+    }
+
+    /// The same as [`duration_since`](Self::duration_since).
+    #[must_use]
+    pub fn saturating_duration_since(&self, earlier: Self) -> Duration {
+        *self - earlier
+    }
+
+    /// Returns the time from `earlier` to this instant, or `None` if `earlier` is later.
+    #[must_use]
+    pub fn checked_duration_since(&self, earlier: Self) -> Option<Duration> {
+        self.0.checked_duration_since(earlier.0)
+    }
+
+    /// Adds a duration, or returns `None` if the result cannot be represented.
+    #[must_use]
+    pub fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(Self)
+    }
+
+    /// Subtracts a duration, or returns `None` if the result cannot be represented.
+    #[must_use]
+    pub fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Self)
     }
 
     /// Converts a time of the real clock, which has no meaning in a simulation.
@@ -67,6 +89,12 @@ impl From<Instant> for machine::Instant {
 impl From<std::time::Instant> for Instant {
     fn from(instant: std::time::Instant) -> Self {
         Self(instant)
+    }
+}
+
+impl From<Instant> for std::time::Instant {
+    fn from(instant: Instant) -> Self {
+        instant.0
     }
 }
 

@@ -58,12 +58,12 @@ impl Interval {
     pub fn poll_tick(&mut self, cx: &mut Context<'_>) -> Poll<Instant> {
         ready!(Pin::new(&mut self.next).poll(cx));
         let scheduled = self.next.deadline();
-        let lateness = scheduled.elapsed();
+        let lateness = || Some(scheduled.elapsed()).filter(|late| *late > LATENESS_MAX).unwrap_or_default();
         let shift = match self.missed {
-            _ if lateness <= LATENESS_MAX => Duration::ZERO,
             MissedTickBehavior::Burst => Duration::ZERO,
-            MissedTickBehavior::Delay => lateness,
+            MissedTickBehavior::Delay => lateness(),
             MissedTickBehavior::Skip => {
+                let lateness = lateness();
                 lateness - Duration::from_nanos_u128(lateness.as_nanos() % self.period.as_nanos())
             }
         };
@@ -76,12 +76,33 @@ impl Interval {
         self.schedule_after(Instant::now());
     }
 
+    /// Makes the next tick due now.
+    pub fn reset_immediately(&mut self) {
+        self.reset_at(Instant::now());
+    }
+
+    /// Moves the next tick to this long from now.
+    pub fn reset_after(&mut self, duration: Duration) {
+        self.reset_at(Instant::now().saturating_add(duration));
+    }
+
+    /// Moves the next tick to this time.
+    pub fn reset_at(&mut self, deadline: Instant) {
+        Pin::new(&mut self.next).reset(deadline);
+    }
+
+    /// Returns the time between two ticks.
+    #[must_use]
+    pub fn period(&self) -> Duration {
+        self.period
+    }
+
     /// Sets how the interval continues after a late tick.
     pub fn set_missed_tick_behavior(&mut self, behavior: MissedTickBehavior) {
         self.missed = behavior;
     }
 
     fn schedule_after(&mut self, start: Instant) {
-        Pin::new(&mut self.next).reset(start.saturating_add(self.period));
+        self.reset_at(start.saturating_add(self.period));
     }
 }

@@ -39,6 +39,7 @@ mod files;
 mod listeners;
 mod process;
 mod streams;
+mod sync;
 mod tasks;
 mod time;
 mod udp;

@@ -27,6 +27,7 @@ mod probes {
     mod listeners;
     mod process;
     mod streams;
+    mod sync;
     mod tasks;
     mod time;
     mod udp;

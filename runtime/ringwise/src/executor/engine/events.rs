@@ -85,13 +85,19 @@ impl Executor {
         true
     }
 
-    /// Runs the tasks whose deadlines have passed, and then those of groups. The service calls it first in its `on_turn_end`.
+    /// Runs the tasks whose deadlines have passed, then those that have yielded, and then those of groups.
+    /// The service calls it first in its `on_turn_end`.
     pub(crate) fn expire_timers(&mut self, user: &mut impl User, cx: &mut impl Context) {
         let _scope = self.enter();
         let has_expired = self.turn_began.is_some_and(|began| self.core.timers.expire(began));
         if std::mem::take(&mut self.is_wake_due) {
             self.wake_at = None;
-            self.advance(user, cx);
+            self.begin_event(cx);
+            match self.turn_began.filter(|_| !self.core.is_simulated) {
+                Some(turn_began) => self.run_backlog(turn_began, user, cx),
+                None => self.run_steps(user, cx),
+            }
+            self.end_event(user, cx);
             if self.scheduler.has_tasks() {
                 self.run_groups(user, cx);
             }
@@ -114,6 +120,7 @@ impl Executor {
         self.turn_began = None;
         self.budget = if self.core.run_queue.draws_busy_turn() { Budget::BUSY } else { Budget::FULL };
         self.polls_before_turn = self.polls;
+        self.yielded_before_turn = self.core.run_queue.yielded();
     }
 
     pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {

@@ -24,7 +24,6 @@ impl Executor {
         self.scheduler.begin_round(self.scheduler_time(), self.polls == self.polls_before_turn);
         while let Some((group, task)) = self.scheduler.next(&self.core.run_queue) {
             self.core.set_time(cx.clocks());
-            self.core.cooperation.begin_poll();
             let entered = group.enter();
             self.poll(task, cx);
             drop(entered);

@@ -2,7 +2,8 @@
 
 use super::rt::spawn;
 use super::rt::time::{
-    Duration, Instant, MissedTickBehavior, interval, interval_at, sleep, sleep_until, timeout, timeout_at,
+    Duration, Instant, MissedTickBehavior, Timeout, interval, interval_at, sleep, sleep_until, timeout,
+    timeout_at,
 };
 use std::future::{pending, poll_fn};
 use std::pin::pin;
@@ -59,6 +60,22 @@ async fn the_longest_duration_never_elapses() {
 
 async fn a_ready_future_beats_an_expired_deadline() {
     assert_eq!(timeout_at(Instant::now() - PERIOD, async { 7 }).await, Ok(7));
+}
+
+async fn a_timeout_has_a_name_and_returns_its_future() {
+    let (sender, receiver) = oneshot::channel();
+    let mut limited: Timeout<oneshot::Receiver<u8>> = timeout(PERIOD, receiver);
+    assert!(poll_fn(|cx| Poll::Ready(pin!(limited.get_mut()).poll(cx).is_pending())).await);
+    sender.send(7).unwrap();
+    assert_eq!(limited.into_inner().await, Ok(7));
+}
+
+async fn checked_arithmetic_reports_overflows() {
+    let now = Instant::now();
+    let later = now.checked_add(PERIOD).unwrap();
+    assert_eq!((later.checked_sub(PERIOD), now.checked_add(Duration::MAX)), (Some(now), None));
+    assert_eq!((later.checked_duration_since(now), now.checked_duration_since(later)), (Some(PERIOD), None));
+    assert_eq!(now.saturating_duration_since(later), Duration::ZERO);
 }
 
 async fn a_timeout_drops_its_future() {
@@ -120,6 +137,8 @@ probes![
     a_sleep_can_be_shortened_and_repeated,
     the_longest_duration_never_elapses,
     a_ready_future_beats_an_expired_deadline,
+    a_timeout_has_a_name_and_returns_its_future,
+    checked_arithmetic_reports_overflows,
     a_timeout_drops_its_future,
     a_loop_of_expired_sleeps_lets_other_tasks_run,
     an_interval_ticks_at_once_and_then_waits,

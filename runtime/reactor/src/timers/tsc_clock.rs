@@ -1,15 +1,16 @@
 //! A fast clock for short intervals within a turn. It uses the CPU's timestamp counter (TSC), and is synchronised with
-//! the kernel's clock at the start of each turn.
+//! the kernel's clock at the start of each turn, or [whenever that was too long ago](TscClock::recent).
 //!
 //! Reading the kernel's clock costs about 40 ns, because the read waits for earlier instructions to finish. That is too
 //! slow for timing events that may take only 500 ns.
 //!
-//! The TSC is used only if it is the kernel's own clock source, and only to measure the time since the current turn
-//! began. The TSC's rate is recalibrated every second by reading both clocks together. If a virtual machine is
+//! The TSC is used only if it is the kernel's own clock source, and only to measure the time since the last
+//! synchronisation. The TSC's rate is recalibrated every second by reading both clocks together. If a virtual machine is
 //! migrated, the rate is therefore wrong for only a second.
 
 use crate::timers::clock;
 use machine::Instant;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// The minimum length of the first calibration period, and of each later period. Both are long enough that the error of
@@ -23,6 +24,11 @@ const FRACTION_BITS: u32 = 32;
 /// The kernel's clock is used instead of the TSC once this many ticks have passed in one turn, so that `ticks * rate`
 /// cannot overflow.
 const TURN_TICKS_MAX: u64 = 1 << 31;
+/// A [recent](TscClock::recent) synchronisation is at most this many ticks old (about 400 µs). The rate is wrong by less than a
+/// thousandth, so the clock drifts by less than 1 µs meanwhile.
+const RECENT_TICKS_MAX: u64 = 1 << 20;
+
+static IS_TRUSTED: LazyLock<bool> = LazyLock::new(is_kernel_clock_source);
 
 /// Simultaneous readings of the kernel's clock and the TSC.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +38,7 @@ struct Pair {
 }
 
 #[derive(Debug)]
-pub(super) struct TscClock {
+pub(crate) struct TscClock {
     is_trusted: bool,
     /// When the turn began.
     turn: Pair,
@@ -43,19 +49,22 @@ pub(super) struct TscClock {
 }
 
 impl TscClock {
-    pub(super) fn new() -> Self {
-        let is_trusted = is_kernel_clock_source();
+    /// A clock that [`synchronise`](Self::synchronise) starts.
+    pub(crate) const STOPPED: Self = Self::starting(false, Pair { at: Instant::ZERO, ticks: 0 });
+
+    pub(crate) fn new() -> Self {
+        let is_trusted = *IS_TRUSTED;
         let begin = Pair { at: clock::instant(), ticks: if is_trusted { counter() } else { 0 } };
         Self::starting(is_trusted, begin)
     }
 
-    fn starting(is_trusted: bool, begin: Pair) -> Self {
+    const fn starting(is_trusted: bool, begin: Pair) -> Self {
         Self { is_trusted, turn: begin, since: begin, rate: 0 }
     }
 
     /// Starts a turn. `now` is a fresh reading of the kernel's clock.
     #[inline]
-    pub(super) fn begin(&mut self, now: Instant) {
+    pub(crate) fn begin(&mut self, now: Instant) {
         if !self.is_trusted {
             return;
         }
@@ -65,6 +74,25 @@ impl TscClock {
         {
             self.measure(pair);
         }
+    }
+
+    /// Reads the TSC alone. Returns `None` if the clock must be [synchronised](Self::synchronise) first.
+    #[inline]
+    pub(crate) fn recent(&self) -> Option<Instant> {
+        let counter = (self.rate > 0).then(counter)?;
+        self.at(counter).filter(|_| counter.wrapping_sub(self.turn.ticks) < RECENT_TICKS_MAX)
+    }
+
+    /// Reads the kernel's clock, and follows it from now on.
+    pub(crate) fn synchronise(&mut self) -> Instant {
+        let Some(pair) = IS_TRUSTED.then(read_together).flatten() else { return clock::instant() };
+        if !self.is_trusted {
+            *self = Self::starting(true, pair);
+        } else if self.is_due(pair.at) {
+            self.measure(pair);
+        }
+        self.turn = pair;
+        pair.at
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -80,7 +108,7 @@ impl TscClock {
     }
 
     #[inline]
-    pub(super) fn now(&self) -> Instant {
+    pub(crate) fn now(&self) -> Instant {
         self.at(if self.is_trusted { counter() } else { 0 }).unwrap_or_else(clock::instant)
     }
 
@@ -107,10 +135,11 @@ fn counter() -> u64 {
     0
 }
 
-/// Reads both clocks. Returns `None` if the thread was interrupted in between.
+/// Reads both clocks. Returns `None` if the thread was interrupted in between. The ticks are read first, so a time that is derived from
+/// them is rather late than early.
 fn read_together() -> Option<Pair> {
     let (before, at, after) = (counter(), clock::instant(), counter());
-    (after.wrapping_sub(before) < PAIR_TICKS_MAX).then(|| Pair { at, ticks: before + (after - before) / 2 })
+    (after.wrapping_sub(before) < PAIR_TICKS_MAX).then(|| Pair { at, ticks: before })
 }
 
 /// Whether the kernel's clock source is the TSC, which implies that it is stable and synchronised across CPUs.
@@ -155,6 +184,14 @@ mod tests {
         assert!(clock.at(75_000_009).is_some(), "the TSC should be used once it advances again");
         clock.measure(pair(2_000_000_000, 3));
         assert_eq!(clock.at(9), None, "a TSC that went backwards should not be used");
+    }
+
+    #[test]
+    fn estimate_is_never_early_by_more_than_its_error() {
+        let end = clock::instant() + FIRST_CALIBRATION * 3;
+        while let Some(before) = Some(clock::instant()).filter(|now| *now < end) {
+            assert!(clock::estimate() + clock::ESTIMATE_ERROR_MAX >= before);
+        }
     }
 
     #[test]
