@@ -8,11 +8,14 @@ use mio::{Events, Interest, Poll, Token, net::TcpStream};
 use ringwise::Result;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// At most this many connections wait to be accepted, so that no backlog overflows.
 const OPENING_MAX: usize = 128;
 const EVENTS_MAX: usize = 1024;
+/// The number of keys that each connection sends to the counter server, in turn.
+const KEYS: u64 = 64;
 const REPLY_BYTES_MAX: usize = 1024;
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -22,6 +25,8 @@ enum Protocol {
     /// Like `Echo`, but the reply to each line is `+PONG`.
     Ping,
     Http,
+    /// A request is this many lines for the counter server.
+    Counter(u64),
 }
 
 struct Connection {
@@ -50,9 +55,11 @@ pub fn run(protocol: &str, address: SocketAddr) -> Result {
         "echo" => Protocol::Echo,
         "ping" => Protocol::Ping,
         "http" => Protocol::Http,
+        "counter-1" => Protocol::Counter(1),
+        "counter-64" => Protocol::Counter(KEYS),
         _ => {
             return Err(
-                "the protocol must be echo, ping, http, receive, send, small-file or large-file".into()
+                "the protocol must be echo, ping, http, counter-1, counter-64, receive, send, small-file or large-file".into()
             );
         }
     };
@@ -132,7 +139,20 @@ impl Connection {
         match protocol {
             Protocol::Echo | Protocol::Ping => self.stream.write_all(&line(self.request)),
             Protocol::Http => self.stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"),
+            Protocol::Counter(depth) => {
+                let mut lines = Vec::new();
+                for number in self.lines(depth) {
+                    writeln!(lines, "key-{}-{}", self.request >> 32, number % KEYS)?;
+                }
+                self.stream.write_all(&lines)
+            }
         }
+    }
+
+    /// Returns the numbers of the lines in flight, counted from this connection's first line.
+    fn lines(&self, depth: u64) -> Range<u64> {
+        let requests = u64::from(self.request as u32);
+        (requests - 1) * depth..requests * depth
     }
 
     /// Reads once, and returns whether that has completed the reply.
@@ -147,6 +167,10 @@ impl Connection {
         let (payload, expected): (&[u8], &[u8]) = match protocol {
             Protocol::Echo => (reply, &line(self.request)),
             Protocol::Ping => (reply, b"+PONG\r\n"),
+            Protocol::Counter(depth) => (
+                reply,
+                &format!("{}\n", self.lines(depth).start / KEYS + 1).repeat(depth as usize).into_bytes(),
+            ),
             Protocol::Http => match reply.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
                 Some(head) if reply.starts_with(b"HTTP/1.1 200 ") => (&reply[head + 4..], BODY),
                 None if reply.len() < REPLY_BYTES_MAX => return Ok(false),

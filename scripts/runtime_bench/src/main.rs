@@ -1,17 +1,24 @@
 //! An echo server, an HTTP server, large transfers, a file server and a TCP proxy on five runtimes, and their client. The script `run` compares them.
-//! `scripts/bench` also uses the servers in `operations` and `background`.
+//! `scripts/bench` also uses the servers in `operations`, `background`, `counter` and `library`.
 //!
 //! They are one program, so that all have the same allocator and compiler settings. A network server uses every CPU of its affinity mask.
+
+#![cfg_attr(not(feature = "more-peers"), allow(dead_code, reason = "only the other peers use some helpers"))]
 
 mod background;
 mod bulk;
 mod bulk_client;
 mod calls;
 mod client;
+mod counter;
 mod files;
 mod http;
+mod library;
+#[cfg(feature = "more-peers")]
 mod on_compio;
+#[cfg(feature = "more-peers")]
 mod on_glommio;
+#[cfg(feature = "more-peers")]
 mod on_monoio;
 mod on_ringwise;
 mod on_tokio;
@@ -28,7 +35,7 @@ use server::{BUFFER_BYTES, Workload, on_each_core};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|receive-exact|send|small-file|large-file|send-file|proxy|bulk-proxy|spawn|calls|reads|appends|background ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|receive-exact|send|small-file|large-file|send-file ADDRESS";
+const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|receive-exact|send|small-file|large-file|send-file|proxy|bulk-proxy|spawn|calls|reads|appends|background|counter|library ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|counter-1|counter-64|receive|receive-exact|send|small-file|large-file|send-file ADDRESS";
 
 fn main() -> ringwise::Result {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -43,13 +50,18 @@ fn main() -> ringwise::Result {
             _ => client::run(protocol, address),
         };
     }
-    if protocol == "background" {
-        return match role.as_str() {
-            "ringwise" => on_ringwise::serve_with_background(address, true),
-            "ringwise-without-groups" => on_ringwise::serve_with_background(address, false),
-            "glommio" => Ok(on_glommio::serve_with_background(address)?),
-            _ => Err(USAGE.into()),
-        };
+    match (role.as_str(), protocol.as_str()) {
+        ("ringwise", "background") => return on_ringwise::serve_with_background(address, true),
+        ("ringwise-without-groups", "background") => {
+            return on_ringwise::serve_with_background(address, false);
+        }
+        #[cfg(feature = "more-peers")]
+        ("glommio", "background") => return Ok(on_glommio::serve_with_background(address)?),
+        ("ringwise", "counter") => return ringwise::block_on(counter::on_ringwise(address))?,
+        ("tokio", "counter") => return counter::on_tokio(address),
+        ("ringwise", "library") => return library::on_ringwise::serve(address),
+        ("tokio", "library") => return library::on_tokio::serve(address),
+        _ => {}
     }
     let cpus = core_affinity::get_core_ids().ok_or("the CPUs are unknown")?;
     let workload = match (protocol.as_str(), rest) {
@@ -72,9 +84,13 @@ fn main() -> ringwise::Result {
     let serve = match role.as_str() {
         "ringwise" => return on_ringwise::serve(address, workload),
         "tokio" => on_tokio::serve,
+        #[cfg(feature = "more-peers")]
         "glommio" => on_glommio::serve,
+        #[cfg(feature = "more-peers")]
         "monoio" => on_monoio::serve,
+        #[cfg(feature = "more-peers")]
         "compio" => on_compio::serve::<false>,
+        #[cfg(feature = "more-peers")]
         "compio-multishot" => on_compio::serve::<true>,
         _ => return Err(USAGE.into()),
     };

@@ -70,9 +70,18 @@ impl bulk::Stream for TcpStream {
 }
 
 impl FileSender for TcpStream {
-    /// Each call of `tokio::fs` visits another thread, so one call reads the whole file.
-    async fn send_file(&mut self, file: TestFile, buffer: Vec<u8>) -> io::Result<Vec<u8>> {
-        self.write_all(&tokio::fs::read(file.path).await?).await.and(Ok(buffer))
+    /// Each block takes one visit to another thread, and the first also opens the file. `tokio::fs` would copy each block once more.
+    async fn send_file(&mut self, file: TestFile, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        let mut opened = None;
+        for offset in file.offsets() {
+            let read = move || {
+                let opened = opened.map_or_else(|| File::open(file.path), Ok)?;
+                opened.read_exact_at(&mut buffer, offset).and(Ok((Some(opened), buffer)))
+            };
+            (opened, buffer) = spawn_blocking(read).await??;
+            self.write_all(&buffer).await?;
+        }
+        Ok(buffer)
     }
 }
 
