@@ -139,7 +139,7 @@ fn counter() -> u64 {
 /// them is rather late than early.
 fn read_together() -> Option<Pair> {
     let (before, at, after) = (counter(), clock::instant(), counter());
-    (after.wrapping_sub(before) < PAIR_TICKS_MAX).then(|| Pair { at, ticks: before })
+    (after.wrapping_sub(before) < PAIR_TICKS_MAX).then_some(Pair { at, ticks: before })
 }
 
 /// Whether the kernel's clock source is the TSC, which implies that it is stable and synchronised across CPUs.
