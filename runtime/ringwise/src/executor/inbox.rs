@@ -16,7 +16,8 @@ static TABLE: Mutex<Table> = Mutex::new(Table { inboxes: BTreeMap::new(), last_i
 
 thread_local! {
     /// Parts of the table. The index of an inbox is the remainder of its id.
-    static CACHE: RefCell<Vec<Weak<Inbox>>> = RefCell::new(vec![Weak::new(); CACHED_MAX]);
+    static CACHE: RefCell<[Weak<Inbox>; CACHED_MAX]> =
+        const { RefCell::new([const { Weak::new() }; CACHED_MAX]) };
 }
 
 struct Table {

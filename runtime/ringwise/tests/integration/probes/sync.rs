@@ -249,7 +249,7 @@ async fn a_set_reports_aborted_and_finished_tasks() {
 async fn a_dropped_set_aborts_its_tasks_unless_they_are_detached() {
     let (mut set, (alive, ended), (finish, finished)) =
         (JoinSet::new(), oneshot::channel::<()>(), oneshot::channel());
-    set.spawn(async { finish.send(yield_now().await).unwrap() });
+    set.spawn(async { finish.send(()).unwrap() });
     set.detach_all();
     set.spawn(async move {
         let _alive = alive;
