@@ -10,6 +10,7 @@
 #![cfg_attr(not(feature = "http"), allow(dead_code, unused_imports))]
 
 mod budget;
+mod call_polls;
 pub(crate) mod calls;
 pub(crate) mod cooperation;
 mod engine;

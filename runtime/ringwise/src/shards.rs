@@ -14,20 +14,21 @@
 //! }
 //! ```
 
+mod answer;
 mod call;
-mod call_task;
 mod hub;
 mod lane;
 mod layout;
 mod lifecycle;
 mod members;
 
-pub use call::Call;
+pub use answer::Call;
 
 use crate::executor::LocalCore;
 use crate::executor::jobs::JOB_BYTES;
 use crate::executor::join_handle::await_each;
-use call::{Address, stopped};
+use answer::{new_call, stopped};
+use call::Address;
 use hub::Hub;
 use layout::Layout;
 use machine::message::Batch;
@@ -197,7 +198,7 @@ impl<T: 'static> Sharded<T> {
             return Call::failed(stopped());
         }
         let address = Address { set: self.0.id, partition, place: Location::caller(), bytes };
-        let (envelope, call) = call::new(address, owner == core.shard.core, body);
+        let (envelope, call) = new_call(address, owner == core.shard.core, body);
         hub.send(&core, owner, envelope);
         call
     }
@@ -214,7 +215,7 @@ pub(crate) fn call_core<R: Send + 'static>(
     here.assert_exists(core);
     let address =
         Address { set: layout::SetId::CORES, partition: 0, place: Location::caller(), bytes: JOB_BYTES };
-    let (envelope, call) = call::new(address, core == here.shard.core, async |(): &()| Ok(body()));
+    let (envelope, call) = new_call(address, core == here.shard.core, async |(): &()| Ok(body()));
     here.awaited_calls.update(|count| count + 1);
     Hub::of(here).send(here, core, envelope);
     call

@@ -1,42 +1,20 @@
-//! One call: its closure on the way to the shard, its result on the way back, and the future that awaits it.
+//! One call: its closure on the way to the shard, and its result on the way back.
 //!
-//! All three share one allocation, the [`Slot`]. It travels both ways, so normally only the caller's core allocates and frees it.
+//! Both share one allocation, the [`Slot`]. It travels both ways, so normally only the caller's core allocates and frees it.
 
-use super::hub::Hub;
 use super::layout::SetId;
 use crate::executor::calls::Place;
-use crate::executor::cooperation::poll_cooperatively;
 use crate::executor::group::Group;
-use crate::executor::join_handle::{self, JoinError, JoinHandle, catch};
-use crate::executor::{BoxFuture, LocalCore, Lock};
+use crate::executor::join_handle::{JoinError, catch};
+use crate::executor::{BoxFuture, Lock};
 use prefetch_index::prefetch_index;
 use std::any::Any;
 use std::future::poll_fn;
-use std::io::{self, ErrorKind};
 use std::marker::PhantomData;
-use std::panic::{RefUnwindSafe, UnwindSafe, resume_unwind};
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
-use std::{fmt, mem, ptr, slice};
-
-/// The result of a call or a stop of [shards](super::Sharded). It borrows nothing, so a task can make several calls before it awaits them.
-#[must_use = "await the call: a dropped one may be withdrawn, and its error is lost"]
-pub struct Call<R>(Source<R>);
-
-enum Source<R> {
-    Shard(Answer<R>),
-    Task(JoinHandle<io::Result<R>>),
-}
-
-/// The caller's side of a slot. Dropping it before the answer abandons the call.
-struct Answer<R> {
-    slot: Arc<Lock<Slot<R, dyn Send>>>,
-    /// Whether the next poll may be able to start the call itself.
-    may_start: bool,
-    is_taken: bool,
-}
+use std::task::{Context, Poll, Waker};
+use std::{io, ptr, slice};
 
 /// Where a call goes, and where it comes from.
 #[derive(Clone, Copy)]
@@ -56,16 +34,16 @@ pub(super) struct Envelope {
     slot: Option<Arc<dyn Content>>,
 }
 
-type Outcome<R> = Result<io::Result<R>, JoinError>;
+pub(super) type Outcome<R> = Result<io::Result<R>, JoinError>;
 
 /// Its lock is held for a few instructions, and never while the program's code runs.
-struct Slot<R, B: ?Sized> {
-    outcome: Option<Outcome<R>>,
-    is_answered: bool,
-    is_abandoned: bool,
-    caller: Option<Waker>,
+pub(super) struct Slot<R, B: ?Sized> {
+    pub(super) outcome: Option<Outcome<R>>,
+    pub(super) is_answered: bool,
+    pub(super) is_abandoned: bool,
+    pub(super) caller: Option<Waker>,
     /// The task of a call that has had to wait. It is woken when the call is abandoned.
-    runner: Option<Waker>,
+    pub(super) runner: Option<Waker>,
     body: B,
 }
 
@@ -84,15 +62,14 @@ trait Content: Send + Sync {
 #[inline]
 pub(super) fn new<T: 'static, R: Send + 'static>(
     address: Address,
-    is_local: bool,
     body: impl AsyncFnOnce(&T) -> io::Result<R> + Send + 'static,
-) -> (Envelope, Call<R>) {
+) -> (Envelope, Arc<Lock<Slot<R, dyn Send>>>) {
     let body = Body(Some(body), PhantomData);
     let slot =
         Slot { outcome: None, is_answered: false, is_abandoned: false, caller: None, runner: None, body };
     let slot = Arc::new(Lock::new(slot));
     let envelope = Envelope { address, group: Group::current(), slot: Some(slot.clone()) };
-    (envelope, Call(Source::Shard(Answer { slot, may_start: is_local, is_taken: false })))
+    (envelope, slot)
 }
 
 impl<T: 'static, F, R: Send + 'static> Content for Lock<Slot<R, Body<T, F>>>
@@ -187,91 +164,4 @@ impl Drop for Envelope {
     fn drop(&mut self) {
         self.slot.iter().for_each(|slot| slot.answer());
     }
-}
-
-impl<R> Answer<R> {
-    #[inline]
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<R>> {
-        // A loop of calls that end at once must still yield.
-        let has_run =
-            mem::take(&mut self.may_start) && ready!(poll_cooperatively(cx, |_| Poll::Ready(self.run())));
-        let mut slot = self.slot.lock();
-        if !has_run && !slot.is_answered {
-            slot.caller.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
-            return Poll::Pending;
-        }
-        let outcome = slot.outcome.take();
-        drop(slot);
-        self.is_taken = true;
-        Poll::Ready(outcome.map_or_else(|| Err(stopped()), pass_on))
-    }
-
-    /// Starts the call if it is the next one of this core. Returns whether it has ended.
-    #[inline]
-    fn run(&self) -> bool {
-        let slot = Arc::as_ptr(&self.slot).cast();
-        LocalCore::try_current().is_some_and(|core| Hub::of(&core).run_for_caller(&core, slot))
-    }
-}
-
-impl<R> Drop for Answer<R> {
-    #[inline]
-    fn drop(&mut self) {
-        if !self.is_taken {
-            let mut slot = self.slot.lock();
-            slot.is_abandoned = true;
-            let (runner, _caller) = (slot.runner.take(), slot.caller.take());
-            drop(slot);
-            runner.into_iter().for_each(Waker::wake);
-        }
-    }
-}
-
-impl<R> Call<R> {
-    pub(super) fn of_task(task: JoinHandle<io::Result<R>>) -> Self {
-        Self(Source::Task(task))
-    }
-
-    #[cold]
-    pub(super) fn failed(error: io::Error) -> Self {
-        let (completion, handle) = join_handle::channel();
-        completion.call(|| Err(error));
-        Self::of_task(handle)
-    }
-}
-
-impl<R> Future for Call<R> {
-    type Output = io::Result<R>;
-
-    #[inline]
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.0 {
-            Source::Shard(answer) => answer.poll(cx),
-            Source::Task(task) => Pin::new(task).poll(cx).map(pass_on),
-        }
-    }
-}
-
-// A panic cannot leave a slot half changed.
-impl<R> UnwindSafe for Call<R> {}
-impl<R> RefUnwindSafe for Call<R> {}
-
-impl<R> fmt::Debug for Call<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").finish_non_exhaustive()
-    }
-}
-
-/// Returns the result of work on a shard, or resumes its panic.
-#[inline]
-pub(super) fn pass_on<R>(outcome: Outcome<R>) -> io::Result<R> {
-    match outcome {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        Err(_) => Err(stopped()),
-    }
-}
-
-pub(super) fn stopped() -> io::Error {
-    io::Error::new(ErrorKind::NotConnected, "the shards have been stopped")
 }

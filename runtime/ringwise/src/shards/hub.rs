@@ -1,17 +1,19 @@
 //! Sends the calls of one core, and runs the calls that arrive there.
 //!
 //! The calls and replies of a turn travel to each core as one job. A task, the *dispatcher*, starts the arrived calls in order and polls
-//! each once. Most calls end there. Only a call that has to wait becomes a [task of its own](super::call_task). A caller on the shard's
+//! each once. Most calls end there. Only a call that has to wait becomes a [task of its own](call_task). A caller on the shard's
 //! core that awaits the next call starts it itself, so such a call needs no other task at all.
 
+mod call_task;
+
 use super::call::{Address, Envelope};
-use super::call_task::{CallTask, Unstarted};
 use super::lane::{Bundle, Lane, UNSTARTED_CALLS_MAX};
 use super::layout::SetId;
 use super::members::Members;
 use crate::executor::group::Group;
 use crate::executor::{BoxFuture, Job, LocalCore, Name, Role};
 use crate::task::yield_now;
+use call_task::{CallTask, Unstarted};
 use machine::{CoreId, catch_panic};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -30,7 +32,7 @@ const PREFETCHED_MAX: usize = 256;
 
 pub(super) struct Hub {
     pub(super) members: Members,
-    pub(super) unstarted: Unstarted,
+    unstarted: Unstarted,
     /// Indexed by core. The calls in the lane to this core itself are started straight from there.
     lanes: Box<[RefCell<Lane>]>,
     /// The calls of other cores that have not started, with the cores of their callers.

@@ -1,6 +1,6 @@
 //! Starts and stops a set of shards on all cores.
 
-use super::call::{pass_on, stopped};
+use super::answer::{pass_on, stopped};
 use super::hub::Hub;
 use super::layout::{Layout, SetId};
 use crate::executor::calls::Place;

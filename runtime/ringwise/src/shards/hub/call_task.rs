@@ -3,11 +3,11 @@
 //! The calls from one core to one shard start in order, whatever their groups. A call that finds earlier ones waiting for their groups
 //! therefore starts them first. Their groups are charged for that time, and their replies still wait for the groups' turns.
 
-use super::call::{Address, Envelope};
-use super::hub::Hub;
-use super::layout::SetId;
+use super::Hub;
 use crate::executor::group::Group;
 use crate::executor::{BoxFuture, LocalCore, Name, Role, yield_once};
+use crate::shards::call::{Address, Envelope};
+use crate::shards::layout::SetId;
 use machine::CoreId;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
