@@ -5,9 +5,21 @@
 use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 
 const SUPPORT: &str = "::ringwise::macro_support";
-const SIMULATION_OPTIONS: [&str; 7] =
-    ["cores", "seeds", "faults", "timeout", "fail_on_panics", "vary_order", "check_determinism"];
-const SIMULATION_ADVICE: &str = "the options are `cores`, `seeds`, `faults`, `timeout`, `fail_on_panics`, `vary_order` and `check_determinism`";
+const SIMULATION_OPTIONS: [&str; 11] = [
+    "cores",
+    "seeds",
+    "faults",
+    "timeout",
+    "fail_on_panics",
+    "vary_order",
+    "check_determinism",
+    "allow_escapes",
+    "intercept",
+    "parallel",
+    "stall_timeout",
+];
+const SIMULATION_ADVICE: &str = "the options are `cores`, `seeds`, `faults`, `timeout`, `fail_on_panics`, `vary_order`, `check_determinism`, \
+    `allow_escapes`, `intercept`, `parallel` and `stall_timeout`";
 
 /// A message for the user, and the code that it refers to.
 type Mistake = (Span, String);
@@ -50,8 +62,12 @@ pub(crate) fn simulation(options: TokenStream, item: TokenStream) -> Result<Toke
         Function::parse_with(item, true, "expected an `async fn` with the parameter `world: World`")?;
     let seeds =
         options.get("seeds").ok_or((Span::call_site(), "expected the option `seeds = 100`".into()))?;
-    let function =
-        simulated("::ringwise::world::run", call("::ringwise::world::seeds", seeds), &options, function);
+    let function = simulated(
+        "::ringwise::world::run_in_parallel",
+        call("::ringwise::world::seeds", seeds),
+        &options,
+        function,
+    );
     Ok(TokenStream::from_iter([code("#[::core::prelude::v1::test]"), function]))
 }
 

@@ -27,7 +27,9 @@ pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
 /// | `seeds = 100` | Runs the test in the simulator, once for each seed. A failure prints the command that repeats it |
 /// | `faults = Faults::rough()` | The faults that the simulator injects. By default there are none |
 /// | `timeout = Duration::from_secs(60)` | The limit on virtual time. The default is 30 days |
-/// | `fail_on_panics = true`, `vary_order = true`, `check_determinism = true` | The checks that `#[ringwise::simulation]` makes by default |
+/// | `vary_order = true`, `check_determinism = true` | The further checks that `#[ringwise::simulation]` makes by default |
+///
+/// With `seeds`, it also has the other options of `#[ringwise::simulation]`, with the same defaults.
 #[proc_macro_attribute]
 pub fn test(options: TokenStream, item: TokenStream) -> TokenStream {
     entry::test(options, item).unwrap_or_else(entry::compile_error)
@@ -44,6 +46,10 @@ pub fn test(options: TokenStream, item: TokenStream) -> TokenStream {
 /// | `fail_on_panics = false` | Lets tasks panic, as they may on real cores |
 /// | `vary_order = false` | Runs ready tasks in the order in which they were woken, and neither cuts input nor adds short delays |
 /// | `check_determinism = false` | Does not run the first seed a second time |
+/// | `allow_escapes = true` | Lets the code write to real files, and use real sockets, threads and processes |
+/// | `intercept = false` | Also leaves the clocks and the random numbers of `std` real |
+/// | `parallel = false` | Runs one seed at a time, for a test that uses a `static` value |
+/// | `stall_timeout = Duration::from_secs(60)` | The limit on the real time of one poll. The default is 20 s |
 #[proc_macro_attribute]
 pub fn simulation(options: TokenStream, item: TokenStream) -> TokenStream {
     entry::simulation(options, item).unwrap_or_else(entry::compile_error)

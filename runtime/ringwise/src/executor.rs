@@ -36,6 +36,7 @@ mod setup;
 mod shutdown;
 mod shutdown_watchers;
 mod signal;
+mod simulated;
 mod sleep;
 mod task;
 mod tasks;

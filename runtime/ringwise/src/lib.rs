@@ -67,6 +67,7 @@ mod durable_map;
 mod error;
 #[cfg(feature = "tasks")]
 mod executor;
+mod fault_points;
 #[cfg(feature = "tasks")]
 pub mod fs;
 pub mod guide;
@@ -98,6 +99,7 @@ pub mod world;
 
 pub use durable_map::{DurableMap, StoreError};
 pub use error::{Error, Result};
+pub use fault_points::{fault_point, sometimes};
 pub use log;
 #[doc(inline)]
 pub use machine::{

@@ -16,6 +16,9 @@ impl Log for StderrLogger {
     }
 
     fn log(&self, record: &Record<'_>) {
+        if sim::host::capture_log(record) {
+            return;
+        }
         let thread = std::thread::current();
         let core = thread.name().and_then(|name| name.rsplit_once('-')).map(|(_, core)| core);
         let label = core.filter(|core| core.parse::<u16>().is_ok()).map(|core| format!(" core {core}"));

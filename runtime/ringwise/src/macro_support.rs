@@ -1,14 +1,16 @@
 //! The functions that `#[ringwise::main]` and `#[ringwise::test]` call. They are not part of the API.
 
-use crate::executor::{LocalCore, Program};
+use crate::executor::{BoxFuture, LocalCore, Name, Operation, Program, join_handle};
 use crate::runtime::block_on::{PlainConfig, PlainService};
 use crate::runtime::builder::Builder;
 use crate::task::JoinHandle;
+use machine::NodeId;
 use reactor::fatal;
 use sim::{Runs, Simulation};
+use std::cell::Cell;
 use std::panic::resume_unwind;
 use std::process::{ExitCode, Termination};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default limit on the virtual time of a simulated test.
@@ -30,22 +32,32 @@ pub fn test<F: Future>(runtime: Builder, test: F) -> F::Output {
 
 /// Runs a test once for each seed.
 pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn() -> F) {
-    let (sender, started) = mpsc::channel();
-    let mut config = PlainConfig::default();
-    config.setup().first_task = Some(Arc::new(move || {
-        let sender = sender.clone();
-        Box::pin(async move {
+    sim::host::link::<F>();
+    simulate_boxed(runs, &|| Box::pin(async move { test().await.report() == ExitCode::SUCCESS }));
+}
+
+fn simulate_boxed(runs: Runs, test: &(dyn Fn() -> BoxFuture<bool> + Sync)) {
+    thread_local! {
+        /// The configuration of a node must be `Send`, but the test need not be.
+        static TEST: Cell<Option<BoxFuture<()>>> = const { Cell::new(None) };
+    }
+    let config = || {
+        let mut config = PlainConfig::default();
+        config.setup().first_task = Some(Arc::new(|| TEST.take().unwrap_or_else(|| Box::pin(async {}))));
+        config
+    };
+    runs.stopped().run_on_threads(&config, &|sim: &mut Simulation<PlainService>| {
+        let ((completion, handle), test) = (join_handle::channel(), test());
+        TEST.set(Some(Box::pin(async move {
             let core = LocalCore::current();
             core.process.keep_default_actions();
-            let handle = core.spawn(async move {
+            let main = async move {
                 LocalCore::current().process.begin_main();
-                test().await.report() == ExitCode::SUCCESS
-            });
-            sender.send(handle).expect("the receiver outlives the simulations");
-        })
-    }));
-    runs.run(config, |sim: &mut Simulation<PlainService>| {
-        let handle = started.try_iter().last().expect("a node starts its background tasks at once");
+                test.await
+            };
+            core.queue(Operation::Spawn(completion.into_task(main).named(Name::Fixed("the test"))));
+        })));
+        sim.restart(NodeId(0));
         let timeout = sim.patience();
         let mut events = 0..EVENTS_MAX;
         sim.run_within(timeout, |_| handle.is_finished() || events.next().is_none());
@@ -57,7 +69,9 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
 pub(crate) fn stuck_message(has_timed_out: bool, timeout: Duration) -> String {
     let limit =
         if has_timed_out { format!("{timeout:?} of virtual time") } else { format!("{EVENTS_MAX} events") };
-    format!("the test did not end within {limit}. It is stuck, or it waits for a real thread")
+    format!(
+        "the test did not end within {limit}. It is stuck, or it waits for a real thread or a timer of tokio"
+    )
 }
 
 /// Panics unless the task of a simulated test, which has ended, has returned true.

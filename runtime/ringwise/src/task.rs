@@ -73,7 +73,7 @@ pub fn random() -> u64 {
 #[track_caller]
 pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
     let (completion, handle) = join_handle::channel();
-    LocalCore::current().queue_blocking(|| completion.call(work));
+    LocalCore::current().queue_blocking(|| completion.call_blocking(work));
     handle
 }
 

@@ -24,20 +24,26 @@
 //! ```
 
 mod driver;
+mod history;
+mod linearizability;
 mod node;
 mod state;
 
+pub use history::{Call, History};
 pub use node::Node;
 
+use crate::app::App;
 use crate::executor::BoxFuture;
 use crate::net::TcpStream;
 use crate::time::{Duration, Instant, sleep, timeout};
-use sim::Runs;
+use sim::{Counts, Runs};
 use state::{NodeState, State};
-use std::cell::Cell;
 use std::fmt;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::process::{ExitCode, Termination};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// [`World::connect`] gives each attempt this long, because a node without power sends no refusal.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,16 +61,32 @@ pub struct World(Rc<State>);
 #[must_use]
 pub fn seeds(count: u64) -> Runs {
     let runs = sim::seeds(count).timeout(crate::macro_support::SIMULATION_TIMEOUT);
-    runs.fail_on_panics(true).vary_order(true).check_determinism(true)
+    runs.vary_order(true).check_determinism(true)
 }
 
-/// Runs a test once for each seed, as `#[ringwise::simulation]` does. Call it directly if the test has parameters.
+/// Runs a test once for each seed, on the calling thread. Call it directly if the test has parameters or collects results.
+///
+/// The runs share the thread's `thread_local!` values, including the generator of `rand::rng()`, which then does not follow the seed.
 ///
 /// # Panics
-/// Panics if the test fails, returns an error or does not end. The seed and the last events are printed first.
+/// Panics if the test fails, returns an error or does not end. A report with the seed is printed first.
 pub fn run<T: Termination>(runs: Runs, test: impl AsyncFn(World) -> T + 'static) {
+    sim::host::link::<T>();
     let test = Rc::new(test);
-    driver::run(runs, &|state| {
+    driver::run_here(runs, &|state| {
+        let test = test.clone();
+        Box::pin(async move { succeeds(test(World(state)).await) })
+    });
+}
+
+/// Like [`run`], but each run has a new thread, and one seed runs on each CPU. `#[ringwise::simulation]` calls this function.
+///
+/// # Panics
+/// Panics if the test fails, returns an error or does not end. A report with the lowest failing seed is printed first.
+pub fn run_in_parallel<T: Termination>(runs: Runs, test: impl AsyncFn(World) -> T + Send + Sync + 'static) {
+    sim::host::link::<T>();
+    let test = Arc::new(test);
+    driver::run_on_threads(runs, &|state| {
         let test = test.clone();
         Box::pin(async move { succeeds(test(World(state)).await) })
     });
@@ -86,14 +108,16 @@ impl World {
             let main = main.clone();
             Box::pin(async move { succeeds(main().await) })
         });
-        let state = NodeState {
-            name: name.into(),
-            main,
-            first_cores: Cell::new(None),
-            may_fail: Cell::new(false),
-            starts: Cell::new(0),
-        };
-        Node::start(self.0.clone(), state)
+        Node::start(self.0.clone(), NodeState::new(name, Some(main)), None)
+    }
+
+    /// Like [`node`](Self::node), but the node serves an app, as `Runtime::serve` would. SIGTERM shuts it down gracefully.
+    ///
+    /// # Panics
+    /// Panics if the name is taken.
+    #[track_caller]
+    pub fn app(&self, name: &str, app: App) -> Node {
+        Node::start(self.0.clone(), NodeState::new(name, None), Some(driver::with_first_task(app)))
     }
 
     /// Connects to a node, and tries again until it accepts. Use it after a start or a restart, which takes a while.
@@ -121,6 +145,15 @@ impl World {
         self.0.act(move |sim| sim.cut_link(one, other, true)).await;
     }
 
+    /// Like [`partition`](Self::partition), but only the packets from `from` to `to` are held back.
+    ///
+    /// # Panics
+    /// Panics if there is no such node.
+    pub async fn partition_one_way(&self, from: &str, to: &str) {
+        let [from, to] = [from, to].map(|name| self.0.id_of(name));
+        self.0.act(move |sim| sim.cut_link(from, to, false)).await;
+    }
+
     /// Ends a [partition](Self::partition).
     ///
     /// # Panics
@@ -135,6 +168,40 @@ impl World {
     /// The varied delays and cuts of packets end too.
     pub async fn stop_faults(&self) {
         self.0.act(|sim| sim.stop_faults()).await;
+    }
+
+    /// Sets the addresses to which a host name resolves, such as those of some [nodes](Node::ip_address).
+    pub async fn set_addresses(&self, host: &str, addresses: Vec<IpAddr>) {
+        let host = host.to_owned();
+        self.0.act(move |sim| sim.set_addresses(&host, addresses)).await;
+    }
+
+    /// Sets whether attempts to connect to this address get no answer, as behind a firewall. Open connections are not affected.
+    pub async fn set_unresponsive(&self, address: IpAddr, is_unresponsive: bool) {
+        self.0.act(move |sim| sim.set_unresponsive(address, is_unresponsive)).await;
+    }
+
+    /// Sets how many of 1,000 datagrams are lost, and how many arrive twice.
+    pub async fn set_datagram_faults(&self, lost: u64, duplicated: u64) {
+        self.0.act(move |sim| sim.set_datagram_faults(lost, duplicated)).await;
+    }
+
+    /// Sets the capacity of every node's disk, in bytes.
+    pub async fn set_disk_size(&self, bytes: u64) {
+        self.0.act(move |sim| sim.set_disk_size(bytes)).await;
+    }
+
+    /// Sets the range from which the duration of each blocking closure is drawn. The default is 10 µs to 20 ms.
+    ///
+    /// # Panics
+    /// Panics if the range is empty.
+    pub async fn set_blocking_duration(&self, range: RangeInclusive<Duration>) {
+        self.0.act(|sim| sim.set_work_duration(range)).await;
+    }
+
+    /// Returns the counts of events and faults so far, under names such as `power cut` and `fault: reset`.
+    pub async fn counts(&self) -> Counts {
+        self.0.act(|sim| sim.counts().clone()).await
     }
 
     /// Returns the seed of this run.

@@ -35,6 +35,10 @@ impl BorrowedOutput {
         }
     }
 
+    pub(crate) fn has_files(&self) -> bool {
+        self.parts.iter().any(|(_, source)| matches!(source, Source::File { .. }))
+    }
+
     /// Returns how many bytes after the position `sent` would not be freed if the connection ended.
     pub(crate) fn shared_bytes(&self, sent: u64) -> usize {
         let shared = self.parts.iter().filter(|(_, source)| match source {

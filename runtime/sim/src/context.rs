@@ -14,6 +14,7 @@ use crate::disk::Log;
 use crate::setup::{Checks, Limits};
 use crate::timer_waker::WokenTimer;
 use core::ops::Range;
+use core::sync::atomic::AtomicU32;
 use core::time::Duration;
 use machine::address_race::AddressRace;
 use machine::buffer_budget::{Budget, Charge, SharedTotal};
@@ -227,6 +228,8 @@ pub(crate) struct Conn {
     /// The connection has no events until a task accepts it.
     pub(crate) is_in_backlog: bool,
     pub(crate) is_task_stream: bool,
+    /// The idle time before keep-alive probes, or 0. A task's stream shares it with its socket.
+    pub(crate) keepalive_seconds: Option<Arc<AtomicU32>>,
     /// The local address and the peer's address of a TCP connection, as a task sees them.
     pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
     pub(crate) os_error: Option<i32>,

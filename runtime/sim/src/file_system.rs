@@ -1,6 +1,7 @@
 //! The file system of a node. The [contents] of a file and its [name](names) become durable separately.
 
 mod contents;
+mod losses;
 mod names;
 mod requests;
 mod tree;
@@ -29,6 +30,9 @@ const FILE_MODE: u32 = 0o100_644;
 const DIRECTORY_MODE: u32 = 0o040_755;
 /// The length of a small directory on ext4.
 const DIRECTORY_BYTES: u64 = 4096;
+const SOCKET_PATH_BYTES_MAX: usize = 107;
+/// A simulated disk starts empty, but every real machine has these directories for sockets.
+const SOCKET_DIRECTORIES: [&str; 5] = ["/tmp", "/run", "/var/run", "/var/tmp", "/dev/shm"];
 
 /// While a disk has this many free bytes, no request can depend on their exact number.
 const AMPLE_BYTES: u64 = 16 << 30;
@@ -233,6 +237,21 @@ impl FileSystem {
     pub(crate) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let inode = self.names.current().locate(path)?.existing()?.file().ok_or(EISDIR)?;
         Ok(self.files[&inode].read(0, usize::MAX))
+    }
+
+    /// Checks that a Unix socket can be created at this path. The socket itself gets no name here.
+    pub(crate) fn check_socket_path(&self, path: &str) -> io::Result<()> {
+        if path.len() > SOCKET_PATH_BYTES_MAX {
+            return Err(io::Error::new(ErrorKind::InvalidInput, "path must be shorter than SUN_LEN"));
+        }
+        let is_usual = |parent: &Path| SOCKET_DIRECTORIES.iter().any(|usual| parent == Path::new(usual));
+        match self.names.current().locate(Path::new(path)) {
+            Ok(at) if at.entry.is_some() => Err(io::Error::other("the path exists and is not a socket")),
+            Err(error) if !path.starts_with('\0') && !Path::new(path).parent().is_some_and(is_usual) => {
+                Err(error)
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Stores a file and its directories durably.

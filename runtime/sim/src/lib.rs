@@ -11,17 +11,20 @@
 //! tests report bugs that cannot happen. The tests in `tests/` therefore run the same test service in the simulator and on the real
 //! runtime.
 //!
-//! This crate is independent of any service and uses no real sockets, clocks, threads or files. The exceptions are
-//! [`transcript::run_real`], files that a service has opened itself and sends, and the environment variables that [`seeds()`] reads.
+//! A [`Simulation`] is independent of any service and uses no real sockets, clocks, threads or files, apart from files that a service has
+//! opened itself and sends. [`seeds()`] also keeps the service's own code from using them.
 //!
 //! | topic | module |
 //! |---|---|
 //! | the settings of faults, and their injection | `setup`, `simulation` |
+//! | the faults of each seed | `faults` |
+//! | the search for a failing seed, and its report | `runs`, `trace` |
+//! | virtual clocks and random numbers for `std`, and escapes to the real machine | `sandbox` |
 //! | nodes with their own configuration, cores and clock rate | `simulation::node_settings`, `clock` |
 //! | the system calls that tasks make themselves for bulk data | `direct_socket` |
 //! | blocking work, files and UDP | `simulation::work`, `file_system`, `simulation::datagrams` |
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod borrowed_output;
 mod children;
@@ -31,12 +34,14 @@ mod counts;
 mod direct_socket;
 mod disk;
 mod event_queue;
+mod faults;
 mod file_system;
 mod link;
 mod net;
 #[doc(hidden)]
 pub mod recording_context;
 mod runs;
+mod sandbox;
 mod seeds;
 mod server;
 mod setup;
@@ -54,3 +59,11 @@ pub use seeds::for_seeds;
 pub use server::{Client, Say, Server};
 pub use setup::{BrokenGuarantees, Checks, Faults, Limits, Setup};
 pub use simulation::{DiskImage, Listener, Simulation};
+
+/// The parts of the sandbox that the library uses.
+#[doc(hidden)]
+pub mod host {
+    pub use crate::sandbox::{
+        adopt_library, after_blocking, blocked_time, capture_log, fault_point, link, outside, sometimes,
+    };
+}

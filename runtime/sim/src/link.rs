@@ -22,6 +22,8 @@ pub(crate) struct Sent {
 pub(crate) struct LinkDirection {
     /// Whether this direction is blocked.
     pub(crate) cut: bool,
+    /// Whether the test has blocked it, so that the end of a random fault must not repair it.
+    pub(crate) is_held: bool,
     /// Whether the sending node considers the link to be up.
     pub(crate) up: bool,
     /// The link has failed, but the sending side has not noticed yet.

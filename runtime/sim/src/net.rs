@@ -115,6 +115,10 @@ pub(crate) struct Wire {
     pub(crate) window: usize,
     /// The progress of the graceful close for each end. It is used only while that end is `Lingering`.
     pub(crate) closing: [Closing; 2],
+    /// Whether the machine at one end has lost power, and has forgotten the connection.
+    pub(crate) is_abandoned: bool,
+    /// The start of the latest partition or power cut between the ends.
+    pub(crate) silent_since: Instant,
 }
 
 impl Wire {
@@ -125,6 +129,8 @@ impl Wire {
             flows: [Flow::default(), Flow::default()],
             window,
             closing: [Closing::default(); 2],
+            is_abandoned: false,
+            silent_since: Instant::ZERO,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Runs a test for many seeds and reports how to repeat a failure. The user can choose the seeds with environment
-//! variables. No other module of this crate reads the environment.
+//! variables.
 
+use crate::faults::Selection;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -18,11 +19,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 /// # Panics
 /// If the test panics, or if one of the variables is malformed.
 pub fn for_seeds(count: u64, mut test: impl FnMut(u64)) {
-    let (one, several) = requested_seeds(count);
-    let seeds = one.map_or(several, |seed| seed..seed.saturating_add(1));
-    for seed in seeds {
+    for seed in requested(count) {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| test(seed))) {
-            eprintln!("seed {seed} failed; repeat it with:\n  {}", command(seed));
+            eprintln!("{}", advice(seed));
             resume_unwind(panic);
         }
     }
@@ -44,17 +43,38 @@ fn requested_seeds(count: u64) -> (Option<u64>, Range<u64>) {
     (one, several)
 }
 
+/// Returns the seeds that a test with this default count runs.
+pub(crate) fn requested(count: u64) -> Range<u64> {
+    let (one, several) = requested_seeds(count);
+    one.map_or(several, |seed| seed..seed.saturating_add(1))
+}
+
+/// Returns the shrunk run that `RINGWISE_FAULTS` selects.
+#[allow(clippy::disallowed_methods, reason = "the user selects the faults; services never see this variable")]
+pub(crate) fn requested_faults() -> Option<Selection> {
+    let text = std::env::var("RINGWISE_FAULTS").ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("RINGWISE_FAULTS={text} is not a value from a report")))
+}
+
 /// Returns whether `RINGWISE_SEED` selects a single seed.
 pub(crate) fn is_single_seed() -> bool {
     requested_seeds(0).0.is_some()
 }
 
+pub(crate) fn advice(seed: u64) -> String {
+    format!("seed {seed} failed; repeat it with:\n  {}", command(seed))
+}
+
 #[allow(clippy::disallowed_methods, reason = "only used to print the command that repeats a test")]
-fn command(seed: u64) -> String {
+pub(crate) fn command(seed: u64) -> String {
     let package = std::env::var("CARGO_PKG_NAME").unwrap_or_default();
-    // A test with its own `main` runs on the main thread, whose name is not the test's name.
-    let test = std::thread::current().name().filter(|name| *name != "main").unwrap_or_default().to_owned();
-    format!("RINGWISE_SEED={seed} cargo test -p {package} {test}").trim_end().to_owned()
+    format!("RINGWISE_SEED={seed} cargo test -p {package} {}", test_name()).trim_end().to_owned()
+}
+
+/// A test with its own `main` runs on the main thread, whose name is not the test's name.
+#[allow(clippy::disallowed_methods, reason = "only used to name a test in its report")]
+pub(crate) fn test_name() -> String {
+    std::thread::current().name().filter(|name| *name != "main").unwrap_or_default().to_owned()
 }
 
 fn range(text: &str, count: u64) -> Option<Range<u64>> {

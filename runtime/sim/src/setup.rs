@@ -207,6 +207,26 @@ pub struct Faults {
     pub pauses: bool,
     /// Whether node faults can make a link go down and up several times.
     pub flaps: bool,
+    /// Whether each seed draws its own subset and strength of these faults. A rate may then be three times as high, and a duration much
+    /// shorter. This field and the following ones take effect only with [`Runs::vary_order`](crate::Runs::vary_order), which
+    /// `#[ringwise::simulation]` sets.
+    pub varies: bool,
+    /// Whether the faults also include [`disk_fails`](Self::disk_fails) at a rate of 10, [`pauses`](Self::pauses), [`flaps`](Self::flaps),
+    /// [`disk_hangs`](Self::disk_hangs) and [`clocks_drift`](Self::clocks_drift). Turn it off to choose among those.
+    pub all_kinds: bool,
+    /// The probability that a blocking closure takes up to `slow_work_max` longer.
+    pub slow_work: u64,
+    /// The longest delay of a blocking closure.
+    pub slow_work_max: Duration,
+    /// The probability that a call of `ringwise::fault_point` returns true. Each point is active in half of the seeds.
+    pub points: u64,
+    /// Whether node faults can make a disk complete no request for up to `heal_max`.
+    pub disk_hangs: bool,
+    /// Whether the monotonic clock of each node runs up to 0.05% fast or slow, which is the most that NTP corrects.
+    pub clocks_drift: bool,
+    /// Whether node faults can cut the power and flip a bit of a synced file. No preset includes that, because a program needs checksums
+    /// and a second copy to survive it.
+    pub corrupts: bool,
 }
 
 impl Faults {
@@ -243,6 +263,14 @@ impl Faults {
             wall_jumps: false,
             pauses: false,
             flaps: false,
+            varies: false,
+            all_kinds: false,
+            slow_work: 0,
+            slow_work_max: Duration::from_millis(300),
+            points: 0,
+            disk_hangs: false,
+            clocks_drift: false,
+            corrupts: false,
         }
     }
 
@@ -261,6 +289,8 @@ impl Faults {
             slow_event: 5,
             slow_lane: 100,
             slow_disk: 50,
+            slow_work: 50,
+            varies: true,
             ..Self::none()
         }
     }
@@ -269,11 +299,19 @@ impl Faults {
     /// children that cannot start. Nodes keep running.
     #[must_use]
     pub fn harsh() -> Self {
-        Self { reset: 2, refuse: 100, lose_dial: 50, full: 20, child_fails: 100, ..Self::rough() }
+        Self {
+            reset: 2,
+            refuse: 100,
+            lose_dial: 50,
+            full: 20,
+            child_fails: 100,
+            points: 100,
+            ..Self::rough()
+        }
     }
 
     /// Extends [`harsh`](Self::harsh) with node faults. About once a second, a link is cut, a node loses power, a process is killed or a
-    /// wall clock jumps.
+    /// wall clock jumps. Under `#[ringwise::simulation]`, it has [all kinds](Self::all_kinds) of faults but corruption.
     #[must_use]
     pub fn disastrous() -> Self {
         Self {
@@ -282,6 +320,7 @@ impl Faults {
             cut_power: true,
             kill: true,
             wall_jumps: true,
+            all_kinds: true,
             ..Self::harsh()
         }
     }
@@ -343,15 +382,18 @@ pub struct Checks {
     /// [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or a record is appended after `DiskFull`. The default is `true`, but
     /// [`seeds`](crate::seeds()) turns it off.
     pub is_strict: bool,
-    /// See [`Runs::fail_on_panics`](crate::Runs::fail_on_panics). The default is `false`.
+    /// See [`Runs::fail_on_panics`](crate::Runs::fail_on_panics). The default is `false`, but [`seeds`](crate::seeds()) turns it on.
     pub fails_on_panics: bool,
+    /// Whether the test fails when a shutdown lasts until its timeout, unless the test has chosen that timeout with `drain_within`, has
+    /// allowed failures, or a fault has delayed the node. The default is `false`, but [`seeds`](crate::seeds()) turns it on.
+    pub fails_on_late_shutdown: bool,
     /// See [`Runs::vary_order`](crate::Runs::vary_order). The default is `false`.
     pub varies_order: bool,
 }
 
 impl Default for Checks {
     fn default() -> Self {
-        Self { is_strict: true, fails_on_panics: false, varies_order: false }
+        Self { is_strict: true, fails_on_panics: false, fails_on_late_shutdown: false, varies_order: false }
     }
 }
 

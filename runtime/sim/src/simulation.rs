@@ -37,15 +37,19 @@ use crate::context::SimContext;
 use crate::counts::Counts;
 use crate::disk::Log;
 use crate::event_queue::EventQueue;
+use crate::faults::Ledger;
+use crate::faults::mix::{self, Pace};
 use crate::file_system::FileSystem;
 use crate::link::Links;
 use crate::net::Wire;
+use crate::sandbox::Sandbox;
 use crate::server::Server;
 use crate::setup::Setup;
 use crate::timer_waker::WokenTimer;
-use crate::trace::{Step, Trace};
+use crate::trace::{NoteKind, Step, Trace};
 use crate::udp::UdpSockets;
 use client::ClientState;
+use core::cell::RefCell;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use events::Event;
@@ -53,8 +57,10 @@ use machine::{
     Address, ChildId, CoreId, Instant, ListenerId, NodeId, Now, Rng, Seed, Service, Slab, Ticket, WallTime,
     Work,
 };
+use node_faults::AimedCrash;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 /// The wall-clock time at the start of a simulation, 2026-01-01T00:00:00Z.
@@ -90,6 +96,24 @@ pub struct Simulation<S: Service> {
     /// The node and the message of each call of `Context::fail`. This is `None` until the test calls `allow_failures`. While it is `None`,
     /// a call of `Context::fail` fails the test.
     failures: Option<Vec<(NodeId, String)>>,
+    ledger: Rc<RefCell<Ledger>>,
+    pace: Pace,
+    /// Whether the preset crashes nodes, even if this seed's mix does not.
+    restarts_nodes: bool,
+    /// The end of the latest pause or random outage, which may delay a shutdown.
+    disturbed_until: Instant,
+    sandbox: Option<Rc<Sandbox>>,
+    /// The node whose code has run last.
+    visited: NodeId,
+    /// Describes the unfinished work of a node.
+    list_work: fn(&Self, NodeId) -> String,
+}
+
+/// The parts of a simulation that its creator reads afterwards.
+pub(crate) struct Observers {
+    pub(crate) trace: Trace,
+    pub(crate) ledger: Rc<RefCell<Ledger>>,
+    pub(crate) sandbox: Option<Rc<Sandbox>>,
 }
 
 /// The independent random streams derived from the seed.
@@ -106,12 +130,24 @@ struct RandomStreams {
 }
 
 impl RandomStreams {
-    fn new(seed: u64) -> Self {
+    /// A `timing` other than 0 changes all streams but those of the test and its services.
+    fn new(seed: u64, timing: u64) -> Self {
         let seed = Seed::new(seed);
-        let [schedule, network, disk, children, faults, workload, spent, work] =
-            ["schedule", "network", "disk", "children", "faults", "workload", "spent", "work"]
-                .map(|name| seed.stream(name));
-        Self { seed, schedule, network, disk, children, faults, workload, spent, work }
+        let varied = if timing == 0 { seed } else { seed.derive("timing", timing) };
+        let [schedule, network, disk, children, faults, spent, work] =
+            ["schedule", "network", "disk", "children", "faults", "spent", "work"]
+                .map(|name| varied.stream(name));
+        Self {
+            seed,
+            schedule,
+            network,
+            disk,
+            children,
+            faults,
+            workload: seed.stream("workload"),
+            spent,
+            work,
+        }
     }
 }
 
@@ -121,8 +157,11 @@ struct Node<S: Service> {
     name: Box<str>,
     /// Whether random faults leave its process and its clock alone.
     is_spared: bool,
-    /// The number of changes to its directories after which it crashes, or 0 if no such crash is planned.
-    changes_before_crash: u64,
+    aimed_crash: Option<AimedCrash>,
+    /// Whether the test has stopped the node, so that no random fault may start it.
+    is_held_down: bool,
+    /// Whether its service may fail, and its shutdown may last until the timeout.
+    may_fail: bool,
     alive: bool,
     /// The number of times the node has started. Events that were scheduled before the latest start are ignored.
     generation: u64,
@@ -147,6 +186,10 @@ struct Node<S: Service> {
     /// The shortest and the longest delay.
     disk_delay: (Duration, Duration),
     is_disk_hung: bool,
+    /// Whether each write and each sync fails until the next start.
+    do_writes_fail: bool,
+    /// An injected fault keeps the disk hung until this time.
+    hung_until: Instant,
     files: FileSystem,
     udp: UdpSockets,
     blobs: blob_store::BlobStore,
@@ -155,6 +198,8 @@ struct Node<S: Service> {
     full_until: Instant,
     /// The deadline for a graceful shutdown.
     drain_by: Instant,
+    /// The start of a shutdown that must end before its deadline.
+    drain_began: Option<Instant>,
     pids: u32,
     /// The message queues between the node's cores, indexed by `from * cores + to`.
     lanes: Vec<Lane>,
@@ -192,6 +237,8 @@ struct Core<S: Service> {
     context: SimContext<S::Message>,
     turn_at: Option<Instant>,
     busy_until: Instant,
+    /// The end of the time for which its code has slept or computed.
+    blocked_until: Instant,
 }
 
 impl<S: Service> Simulation<S> {
@@ -200,21 +247,42 @@ impl<S: Service> Simulation<S> {
     /// By default, it is [stricter](crate::Checks::is_strict) than the reactor, and than a simulation created by [`seeds`](crate::seeds()).
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
-        Self::create(seed, Trace::new(setup.checks), setup, true)
+        Self::create(seed, setup, true)
     }
 
     /// Like [`new`](Self::new), but no node runs until the test starts it with [`restart`](Self::restart). Neither random
     /// faults nor [`stop_faults`](Self::stop_faults) start a node for the first time.
     #[must_use]
     pub fn stopped(seed: u64, setup: Setup<S::Config>) -> Self {
-        Self::create(seed, Trace::new(setup.checks), setup, false)
+        Self::create(seed, setup, false)
     }
 
-    pub(crate) fn create(seed: u64, trace: Trace, setup: Setup<S::Config>, starts_nodes: bool) -> Self {
+    fn create(seed: u64, setup: Setup<S::Config>, starts_nodes: bool) -> Self {
+        let ledger = Rc::new(RefCell::new(Ledger::new(seed, None)));
+        let observers = Observers { trace: Trace::new(setup.checks), ledger, sandbox: None };
+        let mut simulation = Self::prepare(seed, setup, observers);
+        simulation.begin(starts_nodes);
+        simulation
+    }
+
+    /// Creates a simulation that has no nodes yet, so no code of the service runs.
+    pub(crate) fn prepare(
+        seed: u64,
+        mut setup: Setup<S::Config>,
+        Observers { trace, ledger, sandbox }: Observers,
+    ) -> Self {
         // An earlier run on this thread may have caught a panic.
         let _ = machine::take_caught_panic();
         assert!(setup.nodes > 0 && setup.cores > 0, "a simulation needs at least one node and one core");
-        let mut simulation = Self {
+        let restarts_nodes =
+            !setup.faults.blow_every.is_zero() && (setup.faults.kill || setup.faults.cut_power);
+        let rngs = RandomStreams::new(seed, ledger.borrow().timing());
+        if setup.checks.varies_order {
+            mix::draw(&mut setup.faults, rngs.seed.stream("mix"));
+            variation::vary_timing(&mut setup.faults, rngs.seed.stream("timing"));
+            ledger.borrow_mut().point_rate = setup.faults.points;
+        }
+        Self {
             seed,
             time: Instant::ZERO,
             queue: EventQueue::new(),
@@ -232,23 +300,29 @@ impl<S: Service> Simulation<S> {
             datagram_faults: (setup.faults.lose_dial, setup.faults.lose_dial),
             trace,
             counts: Counts::new(),
-            rngs: RandomStreams::new(seed),
+            pace: Pace::draw(&setup.faults, rngs.seed.stream("pace")),
+            rngs,
             faults_stopped: false,
             failures: None,
+            ledger,
+            restarts_nodes,
+            disturbed_until: Instant::ZERO,
+            sandbox,
+            visited: NodeId(0),
+            list_work: |_, _| String::new(),
             setup,
-        };
-        if simulation.setup.checks.varies_order {
-            variation::vary_timing(&mut simulation.setup.faults, simulation.rngs.seed.stream("timing"));
         }
-        for node in 0..simulation.setup.nodes {
-            simulation.add_node(NodeId(node));
+    }
+
+    pub(crate) fn begin(&mut self, starts_nodes: bool) {
+        for node in 0..self.setup.nodes {
+            self.add_node(NodeId(node));
             if starts_nodes {
-                simulation.start(NodeId(node));
+                self.start(NodeId(node));
             }
         }
-        simulation.link_all();
-        simulation.schedule_node_fault();
-        simulation
+        self.link_all();
+        self.schedule_node_fault(Duration::ZERO);
     }
 
     /// Returns the seed.
@@ -385,23 +459,10 @@ impl<S: Service> Simulation<S> {
         self.trace.step(Step { at: self.time, place, what, who, detail });
     }
 
-    /// Decides randomly whether to inject a fault with this probability, and counts the fault if so.
-    fn inject_fault(&mut self, per_mille: u64, name: &'static str) -> bool {
-        !self.faults_stopped && self.inject(per_mille, name)
-    }
-
-    /// Like `inject_fault`, but ignores `stop_faults`. This is used for `BrokenGuarantees`, which stay in effect after
-    /// `stop_faults`.
-    fn inject(&mut self, per_mille: u64, name: &'static str) -> bool {
-        if per_mille == 0 || !self.rngs.faults.chance_per_mille(per_mille) {
-            return false;
-        }
-        self.counts.count(name);
-        true
-    }
-
-    fn random_duration(&mut self, most: Duration) -> Duration {
-        Duration::from_nanos(self.rngs.faults.between(1, machine::time::nanos(most).max(1)))
+    /// Adds an explanation to the trace, if the run will be explained.
+    fn explain(&mut self, node: Option<NodeId>, kind: NoteKind, text: impl FnOnce() -> String) {
+        let node = node.map(|node| (node, &*self.nodes[usize::from(node.0)].name));
+        self.trace.note(self.time, node, kind, text);
     }
 
     fn node(&self, node: NodeId) -> &Node<S> {

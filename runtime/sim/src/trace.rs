@@ -2,24 +2,32 @@
 //! can be compared, and the last steps are kept for failure reports. Steps are only formatted when a report is requested.
 
 pub(crate) mod sentences;
+mod story;
+pub(crate) mod timeline;
 
 use crate::setup::Checks;
 use core::time::Duration;
 use machine::{CoreId, Instant, NodeId};
 use std::collections::VecDeque;
+use story::Line;
 
 /// The number of steps shown in a failure report, without and with the polls of tasks.
 const SHOWN: usize = 20;
 const SHOWN_WITH_TASKS: usize = 40;
 /// A report with the polls of tasks also shows this many earlier faults, because a loss is often noticed long after its power cut.
 const EARLIER_FAULTS_SHOWN: usize = 10;
-/// Two runs are compared step by step up to this length, which takes about 100 MB. After that, only their last steps and hashes are.
-const COMPARED_MAX: usize = 500_000;
+/// A run that is compared or explained keeps this many of its last steps, which take about 100 MB.
+const KEPT_MAX: usize = 500_000;
 /// A report of a difference shows this many of the steps before it.
 const STEPS_BEFORE_DIFFERENCE: usize = 5;
 
 /// The steps that concern a whole node, whose `who` is that node. For a link, `detail` is the other node.
-const NODE_STEPS: [&str; 10] = [
+const NODE_STEPS: [&str; 15] = [
+    "disk hung",
+    "disk resumed",
+    "disk wiped",
+    "disk restored",
+    "disk failed",
     "power cut",
     "kill",
     "exit",
@@ -31,7 +39,9 @@ const NODE_STEPS: [&str; 10] = [
     "failed write",
     "failed sync",
 ];
-const LINK_STEPS: [&str; 2] = ["link cut", "link cut one way"];
+const LINK_STEPS: [&str; 3] = ["link cut", "link cut one way", "link healed"];
+/// A trace keeps this many of the last notes.
+const NOTES_MAX: usize = 100_000;
 
 /// One step.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +60,28 @@ struct Entry {
     part: Option<String>,
     /// The hash up to this step, which covers the bytes of the steps before it.
     hash: u64,
+    /// The number of steps up to this one.
+    number: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoteKind {
+    Step,
+    Fault,
+    /// A node starts or exits, or a fault ends.
+    Change,
+    Loss,
+    Log,
+}
+
+/// An explanation between two steps, which the hash does not cover.
+#[derive(Debug)]
+struct Note {
+    steps: u64,
+    at: Instant,
+    node: Option<NodeId>,
+    kind: NoteKind,
+    text: String,
 }
 
 /// The running hash and the last steps.
@@ -62,8 +94,11 @@ pub(crate) struct Trace {
     has_tasks: bool,
     /// The latest steps of whole nodes and links that have left `last`.
     earlier_faults: VecDeque<Step>,
-    /// The steps that have left `last`, if the run will be compared.
-    earlier: Option<Vec<Entry>>,
+    /// The steps that have left `last`, if the run will be compared or explained. Only such a run has notes.
+    earlier: Option<VecDeque<Entry>>,
+    notes: VecDeque<Note>,
+    /// Whether the log is printed at once.
+    shows_log: bool,
 }
 
 impl Trace {
@@ -73,7 +108,33 @@ impl Trace {
 
     /// Sets whether the trace keeps all steps, so that two runs can be compared.
     pub(crate) fn keeping_steps(self, keeps_steps: bool) -> Self {
-        Self { earlier: keeps_steps.then(Vec::new), ..self }
+        Self { earlier: keeps_steps.then(VecDeque::new), ..self }
+    }
+
+    pub(crate) fn showing_log(self, shows_log: bool) -> Self {
+        Self { shows_log, ..self }
+    }
+
+    pub(crate) fn takes_notes(&self) -> bool {
+        self.earlier.is_some()
+    }
+
+    pub(crate) fn note(
+        &mut self,
+        at: Instant,
+        node: Option<(NodeId, &str)>,
+        kind: NoteKind,
+        text: impl FnOnce() -> String,
+    ) {
+        if !self.takes_notes() {
+            return;
+        }
+        let text = text();
+        if let (Some((_, name)), NoteKind::Log, true) = (node, kind, self.shows_log) {
+            eprint!("{at:?} {name} {text}");
+        }
+        self.notes.push_back(Note { steps: self.steps, at, node: node.map(|(node, _)| node), kind, text });
+        self.notes.drain(..self.notes.len().saturating_sub(NOTES_MAX));
     }
 
     pub(crate) fn step(&mut self, step: Step) {
@@ -103,11 +164,12 @@ impl Trace {
                 self.earlier_faults.push_back(fault);
                 self.earlier_faults.drain(..self.earlier_faults.len().saturating_sub(EARLIER_FAULTS_SHOWN));
             }
-            if let Some(earlier) = self.earlier.as_mut().filter(|earlier| earlier.len() < COMPARED_MAX) {
+            if let Some(earlier) = &mut self.earlier {
                 earlier.extend(oldest);
+                earlier.drain(..earlier.len().saturating_sub(KEPT_MAX));
             }
         }
-        self.last.push_back(Entry { step, part, hash: self.hash });
+        self.last.push_back(Entry { step, part, hash: self.hash, number: self.steps });
     }
 
     /// Adds bytes to the hash.
@@ -126,8 +188,10 @@ impl Trace {
 
     /// `names` has the name of each node.
     pub(crate) fn text(&self, names: &[&str]) -> String {
-        let faults =
-            self.earlier_faults.iter().map(|&step| Entry { step, part: None, hash: 0 }.line(names, true));
+        let faults = self
+            .earlier_faults
+            .iter()
+            .map(|&step| Entry { step, part: None, hash: 0, number: 0 }.line(names, true));
         let gap = (!self.earlier_faults.is_empty()).then(|| "  ...\n".into());
         faults.chain(gap).chain(self.last.iter().map(|entry| entry.line(names, self.has_tasks))).collect()
     }
@@ -137,8 +201,12 @@ impl Trace {
         if self.hash == second.hash {
             return None;
         }
-        let [first, second] =
-            [self, second].map(|run| Vec::from_iter(run.earlier.iter().flatten().chain(&run.last)));
+        let dropped = self.steps.max(second.steps).saturating_sub(KEPT_MAX as u64);
+        let [first, second] = [self, second].map(|run| {
+            Vec::from_iter(
+                run.earlier.iter().flatten().chain(&run.last).filter(|entry| entry.number > dropped),
+            )
+        });
         let common = first.iter().zip(&second).take_while(|(one, other)| one.hash == other.hash).count();
         let before = &first[common.saturating_sub(STEPS_BEFORE_DIFFERENCE)..common];
         let before: String = before.iter().map(|entry| entry.line(names, self.has_tasks)).collect();
@@ -157,25 +225,38 @@ impl Trace {
 
 impl Entry {
     fn line(&self, names: &[&str], has_tasks: bool) -> String {
-        let Step { at, place, what, who, detail } = self.step;
-        let name = |node: u64| names.get(node as usize).copied().unwrap_or("another node");
-        let text = match (place, &self.part) {
-            (Some((node, core)), Some(part)) => {
-                format!("{} core {} {what} {part}", name(node.0.into()), core.0)
+        let Step { at, place, what, who, .. } = self.step;
+        let action = self.action(names, has_tasks);
+        match place {
+            Some((node, _)) => format!("  {at:?} {} {action}\n", name_of(node.0.into(), names)),
+            None if NODE_STEPS.contains(&what) || LINK_STEPS.contains(&what) => {
+                format!("  {at:?} world: {action} ({})\n", name_of(who, names))
             }
-            (Some((node, core)), None) => {
-                let sentence = sentences::core_step(self.step).filter(|_| has_tasks);
-                let event = sentence.unwrap_or_else(|| format!("{what} {who:#x} {detail}"));
-                format!("{} core {} {event}", name(node.0.into()), core.0)
-            }
-            (None, _) if has_tasks && what == "pause" => {
-                format!("world: pause for {:?} ({})", Duration::from_nanos(detail), name(who))
-            }
-            (None, _) if has_tasks && NODE_STEPS.contains(&what) => format!("world: {what} ({})", name(who)),
-            (None, _) if NODE_STEPS.contains(&what) => format!("world {what} {} {detail}", name(who)),
-            (None, _) if LINK_STEPS.contains(&what) => format!("world {what} {} {}", name(who), name(detail)),
-            (None, _) => format!("world {what} {who:#x} {detail}"),
-        };
-        format!("  {at:?} {text}\n")
+            None => format!("  {at:?} world {action}\n"),
+        }
     }
+
+    /// Describes the step without its time and its node.
+    fn action(&self, names: &[&str], has_tasks: bool) -> String {
+        let Step { place, what, who, detail, .. } = self.step;
+        match (place, &self.part, what) {
+            (Some((_, core)), Some(part), _) => format!("core {} {what} {part}", core.0),
+            (Some((_, core)), None, _) => {
+                let sentence = sentences::core_step(self.step).filter(|_| has_tasks);
+                format!("core {} {}", core.0, sentence.unwrap_or_else(|| format!("{what} {who:#x} {detail}")))
+            }
+            (None, _, "pause") => format!("pause for {:?}", Duration::from_nanos(detail)),
+            (None, _, "wall clock moved") => {
+                format!("wall clock moved by {:+.6} s", detail as i64 as f64 / 1e6)
+            }
+            (None, _, "calm") if has_tasks => "stops the faults".into(),
+            (None, ..) if NODE_STEPS.contains(&what) => what.into(),
+            (None, ..) if LINK_STEPS.contains(&what) => format!("{what} to {}", name_of(detail, names)),
+            (None, ..) => format!("{what} {who:#x} {detail}"),
+        }
+    }
+}
+
+fn name_of<'a>(node: u64, names: &[&'a str]) -> &'a str {
+    names.get(node as usize).copied().unwrap_or("another node")
 }

@@ -60,7 +60,10 @@ pub(crate) struct Executor {
 impl Executor {
     pub(crate) fn new(setup: &Setup, cx: &mut impl Context) -> Self {
         #[cfg(feature = "tokio-runtime")]
-        super::tokio_runtime::enter(setup);
+        sim::host::outside(|| super::tokio_runtime::enter(setup));
+        if setup.process.is_none() {
+            super::simulated::adopt_core();
+        }
         if let Some(bytes) = setup.buffer_budget {
             cx.runtime_requests().set_buffer_budget(bytes);
         }

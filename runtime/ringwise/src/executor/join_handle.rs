@@ -209,6 +209,17 @@ impl<T> Completion<T> {
         }
     }
 
+    /// Like [`call`](Self::call), on the thread pool.
+    pub(crate) fn call_blocking(mut self, work: impl FnOnce() -> T)
+    where
+        T: 'static,
+    {
+        if !self.is_aborted() {
+            let result = catch(work);
+            sim::host::after_blocking(move || self.finish(result));
+        }
+    }
+
     fn is_aborted(&self) -> bool {
         self.shared.header().is_aborted.load(Ordering::Acquire)
     }

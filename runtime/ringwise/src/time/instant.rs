@@ -14,7 +14,10 @@ impl Instant {
     #[must_use]
     #[inline]
     pub fn now() -> Self {
-        LocalCore::simulated_time().map_or_else(|| Self(std::time::Instant::now()), Self::from_core)
+        LocalCore::simulated_time().map_or_else(
+            || Self(std::time::Instant::now()),
+            |now| Self::from_core(now) + sim::host::blocked_time(),
+        )
     }
 
     /// Returns the time that has passed since this instant, or zero if it is in the future.
@@ -53,7 +56,7 @@ impl Instant {
         self.0.checked_sub(duration).map(Self)
     }
 
-    /// Converts a time of the real clock, which has no meaning in a simulation.
+    /// Converts a time of the standard library, whose clock is virtual too in a seeded test.
     #[must_use]
     pub fn from_std(instant: std::time::Instant) -> Self {
         Self(instant)

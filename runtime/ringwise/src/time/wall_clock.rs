@@ -9,7 +9,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 #[allow(clippy::disallowed_methods, reason = "a simulation does not reach the real clock")]
 pub fn system_time() -> SystemTime {
     match LocalCore::try_current().filter(|core| core.is_simulated) {
-        Some(core) => UNIX_EPOCH + Duration::from_micros(core.now().wall.micros()),
+        Some(core) => {
+            UNIX_EPOCH + Duration::from_micros(core.now().wall.micros()) + sim::host::blocked_time()
+        }
         None => SystemTime::now(),
     }
 }

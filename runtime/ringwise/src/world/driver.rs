@@ -25,28 +25,43 @@ struct Run {
     outcome: RefCell<Option<JoinHandle<bool>>>,
 }
 
-pub(super) fn run(runs: Runs, test: &dyn Fn(Rc<State>) -> BoxFuture<bool>) {
-    let mut config = PlainConfig::default();
+type Test<'a> = dyn Fn(Rc<State>) -> BoxFuture<bool> + 'a;
+
+pub(super) fn run_here(runs: Runs, test: &Test<'_>) {
+    runs.nodes(1)
+        .stopped()
+        .run_here(&|| with_first_task(PlainConfig::default()), &mut |sim| run_seed(sim, test));
+}
+
+pub(super) fn run_on_threads(runs: Runs, test: &(dyn Fn(Rc<State>) -> BoxFuture<bool> + Sync)) {
+    runs.nodes(1)
+        .stopped()
+        .run_on_threads(&|| with_first_task(PlainConfig::default()), &|sim| run_seed(sim, test));
+}
+
+pub(super) fn with_first_task(mut config: PlainConfig) -> PlainConfig {
     config.setup().first_task = Some(Arc::new(|| Box::pin(start_node())));
-    runs.nodes(1).stopped().run(config, |sim: &mut Simulation| {
-        let state = Rc::new(State { seed: sim.seed(), ..State::default() });
-        let run =
-            Rc::new(Run { test: Cell::new(Some(test(state.clone()))), state, outcome: RefCell::default() });
-        let _entered = Entered::new(&RUN, run.clone());
-        sim.spare_node(TEST_NODE, TEST_NAME);
-        sim.set_cores(TEST_NODE, 1);
-        sim.restart(TEST_NODE);
-        let outcome = run.outcome.take().expect("a node runs its first task at once");
-        drive(sim, &run.state, &outcome);
-        check_outcome(&outcome);
-    });
+    config
+}
+
+fn run_seed(sim: &mut Simulation, test: &Test<'_>) {
+    let state = Rc::new(State { seed: sim.seed(), ..State::default() });
+    let run = Rc::new(Run { test: Cell::new(Some(test(state.clone()))), state, outcome: RefCell::default() });
+    let _entered = Entered::new(&RUN, run.clone());
+    sim.list_work_with(|sim, node| list_tasks(sim, |other| other == node));
+    sim.spare_node(TEST_NODE, TEST_NAME);
+    sim.set_cores(TEST_NODE, 1);
+    sim.restart(TEST_NODE);
+    let outcome = run.outcome.take().expect("a node runs its first task at once");
+    drive(sim, &run.state, &outcome);
+    check_outcome(&outcome);
 }
 
 async fn start_node() {
     let run = RUN.with_borrow(|run| run.clone().expect("nodes start only during a run"));
     let core = LocalCore::current();
-    core.process.keep_default_actions();
     if let Some(test) = run.test.take() {
+        core.process.keep_default_actions();
         let (completion, outcome) = join_handle::channel();
         core.queue(Operation::Spawn(completion.into_task(test).named(Name::Fixed("the test"))));
         run.outcome.replace(Some(outcome));
@@ -56,11 +71,15 @@ async fn start_node() {
     node.starts.update(|count| count + 1);
     let seed = run.state.seed;
     drop(run);
+    node.has_failed.set(false);
+    let Some(main) = node.main.as_ref().map(|main| main()) else { return };
+    core.process.keep_default_actions();
     let main = async move {
-        if (node.main)().await {
+        if main.await {
             return;
         }
         if node.may_fail.get() {
+            node.has_failed.set(true);
             eprintln!("  (seed {seed}: the test allows this error of the node {})", node.name);
         } else {
             let why = format!("`main` of the node {} has returned an error", node.name);
@@ -84,11 +103,13 @@ fn drive(sim: &mut Simulation, state: &State, outcome: &JoinHandle<bool>) {
             panic!(
                 "{}. These tasks have not ended:\n{}",
                 stuck_message(!is_in_time, sim.patience()),
-                list_tasks(sim)
+                list_tasks(sim, |node| sim.is_alive(node))
             );
         }
-        if let Some(node) = exiting_node(sim) {
-            sim.kill(node);
+        match exiting_node(sim) {
+            Some(node) if state.node(node).has_failed.get() => sim.end_failed_process(node),
+            Some(node) => sim.kill(node),
+            None => {}
         }
         let action = state.actions.borrow_mut().pop_front();
         action.into_iter().for_each(|action| action(sim));
@@ -100,10 +121,10 @@ fn exiting_node(sim: &Simulation) -> Option<NodeId> {
     (1..sim.nodes()).map(NodeId).find(|node| sim.is_alive(*node) && sim.drained(*node))
 }
 
-/// Returns a line for each kind of task on each running node.
-fn list_tasks(sim: &Simulation) -> String {
+/// Returns a line for each kind of task on each of the chosen nodes.
+fn list_tasks(sim: &Simulation, is_chosen: impl Fn(NodeId) -> bool) -> String {
     let mut counts = BTreeMap::<_, usize>::new();
-    for (node, name) in (0..).map(NodeId).zip(sim.node_names()).filter(|(node, _)| sim.is_alive(*node)) {
+    for (node, name) in (0..).map(NodeId).zip(sim.node_names()).filter(|(node, _)| is_chosen(*node)) {
         let cores = sim.shard(node, CoreId(0)).executor().core().shard.all_cores();
         for task in cores.flat_map(|core| sim.shard(node, core).executor().task_names()) {
             *counts.entry((name, task)).or_default() += 1;

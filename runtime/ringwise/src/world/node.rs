@@ -1,11 +1,14 @@
 //! The handle with which a test stops, starts and disturbs a node.
 
 use super::state::{NodeState, Simulation, State};
+use crate::app::App;
 use crate::signal::SimSignals;
 use crate::signal::unix::SignalKind;
 use crate::time::{Duration, sleep};
-use machine::NodeId;
+use machine::{CoreId, Metrics, NodeId};
+use sim::DiskImage;
 use std::fmt;
+use std::net::IpAddr;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -21,7 +24,7 @@ pub struct Node {
 
 impl Node {
     #[track_caller]
-    pub(super) fn start(world: Rc<State>, state: NodeState) -> Self {
+    pub(super) fn start(world: Rc<State>, state: NodeState, app: Option<App>) -> Self {
         assert!(world.find(&state.name).is_none(), "there is already a node named {}", state.name);
         let state = Rc::new(state);
         world.nodes.borrow_mut().push(state.clone());
@@ -29,6 +32,7 @@ impl Node {
         drop(node.world.act(move |sim| {
             let id = sim.add_named_node(&state.name);
             sim.set_cores(id, state.first_cores.get().unwrap_or(sim.cores()));
+            app.into_iter().for_each(|app| sim.set_config(id, app));
             sim.restart(id);
         }));
         node
@@ -46,14 +50,16 @@ impl Node {
         drop(self.world.act(move |sim| sim.set_cores(id, count)));
     }
 
-    /// Lets the node's `main` return an error without failing the test, for example when its disk is full. The node then stays down until
-    /// it is restarted.
+    /// Lets the node's `main` return an error without failing the test, for example when its disk is full, and lets its shutdown time
+    /// out. After an error, the node stays down until it is restarted. Random faults that include crashes restart it by themselves.
     pub fn allow_errors(&self) {
         self.world.node(self.id).may_fail.set(true);
+        let id = self.id;
+        drop(self.world.act(move |sim| sim.allow_failures_of(id)));
     }
 
-    /// Kills the process, as `kill -9` does. Its connections are reset, and its files keep all completed writes, even
-    /// unsynced ones.
+    /// Kills the process, as `kill -9` does. Its files keep all completed writes, even unsynced ones. As on Linux, each peer sees a normal
+    /// end of its stream, or a reset if the process had unread input.
     pub async fn kill(&self) {
         self.act(Simulation::kill).await;
     }
@@ -65,9 +71,19 @@ impl Node {
     }
 
     /// Sends SIGTERM, and waits until the process has exited. As on a real machine, that signal kills a program that does not
-    /// [handle it](crate::signal).
+    /// [handle it](crate::signal). A shutdown that times out fails the test, unless the node [may fail](Self::allow_errors) or a fault has
+    /// delayed it.
     pub async fn terminate(&self) {
-        self.wait_for_exit(|sim, id| sim.send_signal(id, SignalKind::terminate())).await;
+        let terminate = |sim: &mut Simulation, id| {
+            sim.keep_down(id);
+            sim.send_signal(id, SignalKind::terminate());
+        };
+        self.wait_for_exit(terminate).await;
+    }
+
+    /// Sends a signal, and returns at once.
+    pub async fn signal(&self, kind: SignalKind) {
+        self.act(move |sim, id| sim.send_signal(id, kind)).await;
     }
 
     /// Starts `main` again, with the files that the disk has kept. A process that still runs is killed first.
@@ -78,6 +94,42 @@ impl Node {
     /// Freezes the process for this long, as SIGSTOP or a stalled virtual machine does, and returns at once. Its clock keeps running.
     pub async fn pause(&self, duration: Duration) {
         self.act(move |sim, id| sim.pause(id, duration)).await;
+    }
+
+    /// Keeps one core busy for this long, as a long computation does, and returns at once. It does nothing if the node is down.
+    ///
+    /// # Panics
+    /// Panics if the node has no such core.
+    pub async fn stall_core(&self, core: CoreId, duration: Duration) {
+        self.act(move |sim, id| sim.is_alive(id).then(|| sim.stall_core(id, core, duration))).await;
+    }
+
+    /// Returns whether a process is running on the node.
+    pub async fn is_running(&self) -> bool {
+        self.act(|sim, id| sim.is_alive(id)).await
+    }
+
+    /// Returns the address to which the node's name resolves.
+    pub async fn ip_address(&self) -> IpAddr {
+        self.act(|sim, id| sim.ip_address(id)).await
+    }
+
+    /// Returns the sum of the metrics of the node's cores.
+    pub async fn metrics(&self) -> Metrics {
+        self.act(|sim, id| sim.metrics(id)).await
+    }
+
+    /// Makes the node's monotonic clock run fast (positive) or slow (negative) from now on.
+    ///
+    /// # Panics
+    /// Panics if the drift exceeds 100,000 parts per million (10%).
+    pub async fn set_clock_drift(&self, parts_per_million: i32) {
+        self.act(move |sim, id| sim.set_clock_drift(id, parts_per_million)).await;
+    }
+
+    /// Sets the node's wall clock forward (positive) or back (negative).
+    pub async fn move_wall_clock(&self, millis: i64) {
+        self.act(move |sim, id| sim.move_wall(id, millis.saturating_mul(1000))).await;
     }
 
     /// Waits until the current process has ended. Returns at once if the node is down.
@@ -93,6 +145,31 @@ impl Node {
     /// Makes each request to the node's disk take this much longer.
     pub async fn set_disk_delay(&self, delay: Duration) {
         self.act(move |sim, id| sim.set_disk_delay(id, delay)).await;
+    }
+
+    /// Sets whether the node's disk hangs, like a detached volume. A hung disk completes no request, even after a restart.
+    pub async fn set_disk_hung(&self, is_hung: bool) {
+        self.act(move |sim, id| sim.set_disk_hung(id, is_hung)).await;
+    }
+
+    /// Makes all writes and syncs fail with `EIO` until the node restarts.
+    pub async fn fail_disk(&self) {
+        self.act(Simulation::fail_writes).await;
+    }
+
+    /// Kills the process, and replaces the disk with an empty one.
+    pub async fn wipe_disk(&self) {
+        self.act_when_down(Simulation::wipe_disk).await;
+    }
+
+    /// Kills the process, and returns a copy of the disk.
+    pub async fn copy_disk(&self) -> DiskImage {
+        self.act_when_down(|sim, id| sim.copy_disk(id)).await
+    }
+
+    /// Kills the process, and replaces the disk with a [copy](Self::copy_disk) of any node's disk.
+    pub async fn restore_disk(&self, image: DiskImage) {
+        self.act_when_down(|sim, id| sim.restore_disk(id, image)).await;
     }
 
     /// Returns the contents of a file on the node's disk, including its unsynced writes.
@@ -119,6 +196,17 @@ impl Node {
         while self.act(|sim, id| sim.is_alive(id)).await && state.starts.get() == process {
             sleep(EXIT_CHECK_PERIOD).await;
         }
+    }
+
+    async fn act_when_down<R: 'static>(
+        &self,
+        action: impl FnOnce(&mut Simulation, NodeId) -> R + 'static,
+    ) -> R {
+        let kill_and_act = |sim: &mut Simulation, id| {
+            sim.kill(id);
+            action(sim, id)
+        };
+        self.act(kill_and_act).await
     }
 
     async fn act<R: 'static>(&self, action: impl FnOnce(&mut Simulation, NodeId) -> R + 'static) -> R {

@@ -23,13 +23,28 @@ pub(super) struct State {
 
 pub(super) struct NodeState {
     pub(super) name: Box<str>,
-    /// Its future returns whether the program has succeeded.
-    pub(super) main: Box<dyn Fn() -> BoxFuture<bool>>,
+    /// Its future returns whether the program has succeeded. An app has no such function.
+    pub(super) main: Option<Box<dyn Fn() -> BoxFuture<bool>>>,
     /// The number of cores for the first start. `None` stands for the test's option `cores`.
     pub(super) first_cores: Cell<Option<u16>>,
     pub(super) may_fail: Cell<bool>,
+    /// Whether the current process has returned an error that the test allows.
+    pub(super) has_failed: Cell<bool>,
     /// The number of processes that have started on the node.
     pub(super) starts: Cell<u64>,
+}
+
+impl NodeState {
+    pub(super) fn new(name: &str, main: Option<Box<dyn Fn() -> BoxFuture<bool>>>) -> Self {
+        Self {
+            name: name.into(),
+            main,
+            first_cores: Cell::new(None),
+            may_fail: Cell::new(false),
+            has_failed: Cell::new(false),
+            starts: Cell::new(0),
+        }
+    }
 }
 
 impl State {

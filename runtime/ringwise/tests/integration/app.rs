@@ -30,7 +30,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 type Sim<S = ()> = Simulation<AppService<S>>;
 
 fn simulate<S: 'static>(app: App<S>, test: impl FnMut(&mut Sim<S>)) {
-    sim::seeds(5).cores(3).faults(Faults::rough()).run(app.listen("localhost:80"), test);
+    sim::seeds(5)
+        .cores(3)
+        .faults(Faults::rough())
+        .fail_on_panics(false)
+        .run(app.listen("localhost:80"), test);
 }
 
 /// A number that handlers change and a test reads.

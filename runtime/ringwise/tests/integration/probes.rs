@@ -15,7 +15,7 @@ macro_rules! probes {
                 super::$probe().await;
             }
 
-            #[ringwise::test(seeds = 5)]
+            #[ringwise::test(seeds = 5, fail_on_panics = false)]
             async fn simulated() {
                 super::$probe().await;
             }

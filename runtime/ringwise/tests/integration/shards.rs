@@ -23,7 +23,7 @@ macro_rules! everywhere {
 
             async fn run() -> io::Result<()> $body
 
-            #[ringwise::test(seeds = 20, cores = 3, faults = Faults::rough())]
+            #[ringwise::test(seeds = 20, cores = 3, faults = Faults::rough(), fail_on_panics = false)]
             async fn simulated() -> io::Result<()> {
                 run().await
             }

@@ -74,7 +74,7 @@ async fn receive_part(from: &mut OwnedReadHalf, mut expected: &[u8], rng: &mut R
                 1 => AsyncReadExt::read(from, &mut buffer).await,
                 2 => from.read_exact(&mut buffer).await,
                 3 => {
-                    kept = (from.read_owned().await?.expect("the input has ended early"), expected);
+                    kept = (from.read_owned().await?.ok_or(ErrorKind::UnexpectedEof)?, expected);
                     buffer = kept.0.to_vec();
                     Ok(buffer.len())
                 }
@@ -89,7 +89,10 @@ async fn receive_part(from: &mut OwnedReadHalf, mut expected: &[u8], rng: &mut R
             }
         };
         if let Some(count) = disturbed(rng, read).await.transpose()? {
-            assert!(count > 0, "the input has ended early");
+            // The stream of a killed peer ends normally.
+            if count == 0 {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
             expected = expected.strip_prefix(&buffer[..count]).expect("wrong bytes have arrived");
         }
     }
@@ -159,7 +162,7 @@ async fn through_unix_socket(data: Rc<[u8]>, seed: Seed) -> io::Result<()> {
     let listener = UnixListener::bind(&path).await?;
     let (_, writer) = ringwise::net::UnixStream::connect(&path).await?.into_split();
     let (reader, _writer) = listener.accept().await?.0.into_split();
-    let _ = std::fs::remove_file(path);
+    let _ = fs::remove_file(path).await;
     let output = data.clone();
     spawn(async move { send(writer, &output, seed.stream("send")).await });
     receive(reader, &data, seed.stream("receive")).await

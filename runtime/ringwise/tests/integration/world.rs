@@ -1,5 +1,11 @@
 //! Tests `World`, and the checks that make a simulated test strict.
 
+mod faults;
+mod history;
+mod linux;
+mod reports;
+mod sandbox;
+
 use ringwise::app::{App, AppService};
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::shards::Sharded;
@@ -9,7 +15,7 @@ use ringwise::time::{Duration, Instant, sleep, timeout};
 use ringwise::world::{self, World};
 use ringwise::{fs, signal};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -98,7 +104,7 @@ async fn clients_see_each_fault_as_on_a_real_network(world: World) -> io::Result
     assert_eq!(stream.next_line(100).await?.unwrap(), b"cut");
 
     node.kill().await;
-    assert_eq!(line(&mut stream).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert_eq!(line(&mut stream).await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
     node.restart().await;
     let mut stream = connect().await?;
     node.power_cut().await;
@@ -140,7 +146,7 @@ async fn sigterm_lets_a_program_finish_only_if_it_handles_the_signal(world: Worl
     assert_eq!(graceful.read_file("file").await.unwrap(), b"finished");
 }
 
-#[ringwise::simulation(seeds = 10, faults = Faults { pauses: true, ..Faults::disastrous() })]
+#[ringwise::simulation(seeds = 10, faults = Faults { varies: false, ..Faults::disastrous() })]
 async fn random_faults_restart_the_nodes_but_spare_the_test(world: World) -> io::Result<()> {
     // There is nothing to break yet.
     sleep(10 * SECOND).await;
@@ -202,7 +208,7 @@ fn a_panic_anywhere_fails_the_test_unless_it_is_allowed() {
 }
 
 #[test]
-fn simulations_of_services_fail_on_a_panic_only_on_request() {
+fn simulations_of_services_fail_on_a_panic_unless_it_is_allowed() {
     for in_task in [false, true] {
         let app = App::new().accept("127.0.0.1:7000", async move |_, _| {
             assert!(in_task, "planted");
@@ -215,8 +221,8 @@ fn simulations_of_services_fail_on_a_panic_only_on_request() {
                 sim.run_for(SECOND);
             });
         };
-        run(sim::seeds(1));
-        assert_eq!(failure(|| run(sim::seeds(1).fail_on_panics(true))), "code on node0 panicked: planted");
+        run(sim::seeds(1).fail_on_panics(false));
+        assert_eq!(failure(|| run(sim::seeds(1))), "code on node0 panicked: planted");
     }
 }
 
@@ -288,7 +294,7 @@ fn a_report_names_no_place_within_the_library() {
             pending::<()>().await
         })
     });
-    for name in [&place, "a task of the runtime (fs)", "a task of the runtime (shards)"] {
+    for name in [&place, "a task of the runtime (fs)", "the call of a shard at"] {
         assert!(message.contains(name) && !message.contains("src/"), "{message}");
     }
 }
@@ -315,21 +321,14 @@ fn a_report_shows_earlier_faults_and_the_requests_for_files() {
 }
 
 #[test]
-#[allow(clippy::disallowed_types, reason = "the test needs a source of nondeterminism")]
 fn nondeterminism_is_reported_with_its_first_step() {
-    let sleeps = failure(|| {
-        world::run(world::seeds(1), async |_| {
-            for millis in HashSet::<u64>::from_iter(1..50) {
-                sleep(Duration::from_millis(millis)).await;
-            }
-        })
-    });
+    thread_local!(static RUNS: Cell<u8> = const { Cell::new(0) });
+    let count_run = || RUNS.replace(RUNS.get() + 1);
+    let sleeps =
+        failure(|| world::run(world::seeds(1), async move |_| sleep(SECOND * count_run().into()).await));
     assert!(sleeps.contains("the first run continued with\n") && sleeps.contains("test core 0"), "{sleeps}");
-    let bytes = failure(|| {
-        world::run(world::seeds(1), async |_| {
-            fs::write("file", Vec::from_iter(HashSet::<u8>::from_iter(0..50))).await
-        })
-    });
-    assert!(bytes.contains("different bytes") && bytes.contains("`HashMap`"), "{bytes}");
+    let bytes =
+        failure(|| world::run(world::seeds(1), async move |_| fs::write("file", [count_run()]).await));
+    assert!(bytes.contains("different bytes") && bytes.contains("`thread_local!`"), "{bytes}");
     world::run(world::seeds(1), async |_| sleep(Duration::from_millis(random() % 1000)).await);
 }

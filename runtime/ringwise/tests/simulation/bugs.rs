@@ -1,7 +1,7 @@
 //! The planted bugs, and a test for each of them. Such a test switches its bug on, and expects the program's test to fail with a
 //! message that this bug causes.
 
-use crate::{bank, counter, gateway, log, register, squares};
+use crate::{bank, counter, gateway, log, paxos, register, squares};
 use ringwise::sim::Runs;
 use ringwise::world::{self, World};
 use std::cell::Cell;
@@ -38,6 +38,7 @@ const WRONG_BALANCES: &str = "the balances do not match the transfers";
 const REPEATED: &str = "was issued twice";
 const NO_REPLY: &str = "a reply is missing";
 const WRONG_REPLY: &str = "the reply belongs to another request";
+const NOT_LINEARIZABLE: &str = "the history is not linearizable";
 
 bugs! {
     NoFileSync, finds_a_missing_sync_of_a_file: log, LOST;
@@ -80,6 +81,16 @@ bugs! {
     MessageOrder, finds_a_reliance_on_the_order_of_messages: squares, "the input has arrived";
     LostWakeUp, finds_a_lost_wake_up: squares, NO_REPLY;
     CancelledRead, finds_a_cancelled_read: squares, NO_REPLY, WRONG_REPLY;
+    UnsyncedVote, finds_a_vote_that_is_not_synced: paxos, NOT_LINEARIZABLE;
+    UnsyncedAcceptorFile, finds_an_acceptor_that_can_lose_its_file: paxos, NOT_LINEARIZABLE;
+    BrokenPromise, finds_a_broken_promise: paxos, NOT_LINEARIZABLE;
+    FirstPromiseWins, finds_a_proposer_that_ignores_the_latest_value: paxos, NOT_LINEARIZABLE;
+    SmallQuorum, finds_a_quorum_that_is_too_small: paxos, NOT_LINEARIZABLE;
+    SilenceAsVote, finds_a_timeout_that_counts_as_a_vote: paxos, NOT_LINEARIZABLE;
+    LocalRead, finds_a_read_without_a_quorum: paxos, NOT_LINEARIZABLE;
+    NoWriteBack, finds_a_read_that_is_not_written_back: paxos, NOT_LINEARIZABLE;
+    RetriedProposal, finds_a_proposal_that_is_applied_twice: paxos, NOT_LINEARIZABLE;
+    UnknownAsRefused, finds_an_unknown_outcome_that_is_reported_as_a_refusal: paxos, NOT_LINEARIZABLE;
 }
 
 impl Bug {
@@ -88,7 +99,8 @@ impl Bug {
     }
 }
 
-/// The test harness hides the report of the expected failure, because this test passes.
+/// The test harness hides the report of the expected failure, because this test passes. Shrinking takes long, so it needs the variable
+/// `RINGWISE_SHRINK`.
 fn find(bug: Bug, settings: fn(Runs) -> Runs, test: impl AsyncFn(World) + 'static, symptoms: &[&str]) {
     PLANTED.set(Some(bug));
     let last_seed = Rc::new(Cell::new(0));
@@ -97,7 +109,8 @@ fn find(bug: Bug, settings: fn(Runs) -> Runs, test: impl AsyncFn(World) + 'stati
         own.set(world.seed());
         test(world).await;
     };
-    let outcome = catch_unwind(AssertUnwindSafe(|| world::run(settings(world::seeds(SEEDS_MAX)), test)));
+    let runs = world::seeds(SEEDS_MAX).shrink(std::env::var_os("RINGWISE_SHRINK").is_some());
+    let outcome = catch_unwind(AssertUnwindSafe(|| world::run(settings(runs), test)));
     PLANTED.set(None);
     let panic = outcome.expect_err("no seed has found the bug");
     let message = panic.downcast_ref::<String>().expect("the simulator formats its messages");

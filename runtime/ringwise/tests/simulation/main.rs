@@ -1,7 +1,7 @@
 //! Shows that the simulator finds classic mistakes. Each directory has a small, correct server or two, in which a [switch](bugs) plants
 //! one mistake. The module around it has one test, which uses the server as a client would, and never reads the switch.
 //!
-//! This command prints the number of seeds that each bug needs, for the table in `guide/testing.md`:
+//! This command prints the number of seeds that each bug needs:
 //!
 //! ```text
 //! cargo test -p ringwise --test simulation finds -- --show-output | grep ^found
@@ -13,6 +13,7 @@ mod counter;
 mod gateway;
 mod log;
 mod orders;
+mod paxos;
 mod register;
 mod squares;
 

@@ -1,6 +1,6 @@
-//! The streams and listeners of tasks. Socket options are checked and stored, but the simulated network ignores them.
+//! The streams and listeners of tasks. Socket options are checked and stored, but the simulated network ignores all except keep-alive.
 
-use super::{CoreReport, Request, ResetState, SimContext};
+use super::{CoreReport, Origin, Request, ResetState, SimContext};
 use crate::direct_socket::DirectSocket;
 use machine::direct_io::{DirectIo, MARK_MAX, ReadMode, Report};
 use machine::task_sockets::{Socket, SocketEvent, SocketOption, TaskSockets, no_ip_address};
@@ -9,8 +9,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
+/// The default of the reactor's `Limits::keepalive`.
+const ACCEPTED_KEEPALIVE_SECONDS: u32 = 300;
 const DEFAULT_TTL: u32 = 64;
 const DEFAULT_BUFFER_BYTES: u32 = 128 * 1024;
 
@@ -40,7 +43,10 @@ impl<M> TaskSockets for SimContext<M> {
         if found.reset == ResetState::Fatal {
             found.reset = ResetState::Tolerated;
         }
+        let is_accepted = found.origin == Origin::Accepted && found.addresses.is_some();
+        let default = || Arc::new(AtomicU32::new(if is_accepted { ACCEPTED_KEEPALIVE_SECONDS } else { 0 }));
         Arc::new(SimSocket {
+            keepalive_seconds: found.keepalive_seconds.get_or_insert_with(default).clone(),
             addresses: found.addresses,
             options: Mutex::default(),
             direct: found.direct.clone(),
@@ -113,6 +119,7 @@ impl<M> SimContext<M> {
 
 struct SimSocket {
     addresses: Option<(SocketAddr, SocketAddr)>,
+    keepalive_seconds: Arc<AtomicU32>,
     options: Mutex<BTreeMap<SocketOption, u32>>,
     direct: Option<Arc<DirectSocket>>,
 }
@@ -130,7 +137,7 @@ impl Socket for SimSocket {
         let stored = self.options.lock().expect("the lock is not poisoned").get(&option).copied();
         Ok(stored.unwrap_or(match option {
             SocketOption::NoDelay => 1,
-            SocketOption::KeepaliveSeconds => 0,
+            SocketOption::KeepaliveSeconds => self.keepalive_seconds.load(Ordering::Relaxed),
             SocketOption::Ttl => DEFAULT_TTL,
             SocketOption::SendBufferBytes | SocketOption::ReceiveBufferBytes => DEFAULT_BUFFER_BYTES,
         }))
@@ -141,7 +148,11 @@ impl Socket for SimSocket {
             SocketOption::Ttl if !(1..=255).contains(&value) => {
                 return Err(errno::EINVAL.into());
             }
-            SocketOption::NoDelay | SocketOption::KeepaliveSeconds | SocketOption::Ttl => value,
+            SocketOption::KeepaliveSeconds => {
+                self.keepalive_seconds.store(value, Ordering::Relaxed);
+                return Ok(());
+            }
+            SocketOption::NoDelay | SocketOption::Ttl => value,
             // Linux doubles the size to allow for its bookkeeping.
             SocketOption::SendBufferBytes | SocketOption::ReceiveBufferBytes => value.saturating_mul(2),
         };

@@ -51,6 +51,9 @@ impl<S: Service> Simulation<S> {
         {
             return Err(errno::EADDRNOTAVAIL.into());
         }
+        if let Address::Unix(path) = at {
+            self.node(node).files.check_socket_path(path)?;
+        }
         let is_in_use = self.node(node).listeners.iter().any(|bound| {
             bound
                 .by

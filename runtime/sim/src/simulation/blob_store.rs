@@ -72,7 +72,7 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn carry_out_blob_request(&mut self, node: NodeId, core: CoreId) {
-        if self.node(node).is_disk_hung {
+        if self.is_disk_hung(node) {
             return self.schedule_on(node, self.time + RETRY, NodeEvent::BlobStore(core));
         }
         let blobs = &mut self.node_mut(node).blobs;

@@ -4,6 +4,7 @@
 use super::Simulation;
 use super::events::{Event, NodeEvent};
 use crate::context::CoreReport;
+use crate::faults::Kind;
 use crate::udp::{SocketKey, is_broadcast};
 use core::time::Duration;
 use machine::errno::{EADDRNOTAVAIL, EINVAL};
@@ -108,15 +109,12 @@ impl<S: Service> Simulation<S> {
 
     fn transmit_datagram(&mut self, node: NodeId, receiver: NodeId, to: SocketAddr, datagram: Datagram) {
         let (lost, duplicated) = self.datagram_faults;
-        if self.inject_fault(lost, "fault: lost datagram") {
+        if self.inject_on(Some(node), Kind::LostDatagram, lost) {
             return;
         }
-        let copies = 1 + usize::from(self.inject_fault(duplicated, "fault: duplicated datagram"));
+        let copies = 1 + usize::from(self.inject_on(Some(node), Kind::DuplicatedDatagram, duplicated));
         for datagram in std::iter::repeat_n(datagram, copies) {
-            let mut delay = self.packet_delay();
-            if self.inject_fault(self.setup.faults.stall, "fault: stall") {
-                delay += self.random_duration(self.setup.faults.stall_max);
-            }
+            let delay = self.draw_transit_time(Some(node));
             self.schedule_event(self.time + delay, Event::Datagram(node, receiver, to, Box::new(datagram)));
         }
     }

@@ -3,6 +3,7 @@
 
 use super::Simulation;
 use super::events::NodeEvent;
+use crate::faults::Kind;
 use machine::address_race::AddressRace;
 use machine::{Address, ConnId, CoreId, Dial, DisconnectReason, Instant, NodeId, Service};
 use std::net::{IpAddr, SocketAddr};
@@ -45,10 +46,10 @@ impl<S: Service> Simulation<S> {
     /// Starts a connection attempt, whose request reaches `to` at time `at`. An injected fault can lose the request or make the attempt
     /// fail.
     fn attempt(&mut self, node: NodeId, core: CoreId, conn: ConnId, to: Address, at: Instant) {
-        if self.inject_fault(self.setup.faults.lose_dial, "fault: lost dial") {
+        if self.inject_on(Some(node), Kind::LostDial, self.setup.faults.lose_dial) {
             return;
         }
-        if self.inject_fault(self.setup.faults.refuse, "fault: refused dial") {
+        if self.inject_on(Some(node), Kind::RefusedDial, self.setup.faults.refuse) {
             let reasons = [DisconnectReason::Refused, DisconnectReason::Unreachable];
             let reason = reasons[self.rngs.faults.below(2) as usize];
             return self.schedule_on(node, at, NodeEvent::DialFails(core, conn, reason));

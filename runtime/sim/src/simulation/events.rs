@@ -2,7 +2,9 @@
 //! process carries the generation for which it was scheduled, and is ignored if that run of the process has ended.
 
 use super::Simulation;
+use super::node_faults::AimedCrash;
 use crate::net::Owner;
+use crate::sandbox::Deferred;
 use crate::timer_waker::WokenTimer;
 use crate::udp::SocketKey;
 use machine::id::Key;
@@ -27,6 +29,8 @@ pub(super) enum Event {
     ConnectRequest(Owner, NodeId, Address),
     /// It is time to check the progress of a graceful close on this side of the wire.
     CheckClosing(Key, usize),
+    /// It is time to check whether this side of the wire gives up on a peer that has been silent since this time.
+    CheckSilence(Key, usize, Instant),
     /// A slow client reads its next bytes.
     Reads(usize),
     /// A client's connection attempt fails.
@@ -60,7 +64,7 @@ pub(super) enum NodeEvent {
     /// A core takes its turn.
     Turn(CoreId),
     /// A kill or power cut that follows a change to a directory is due.
-    AimedCrash,
+    AimedCrash(AimedCrash),
     /// A waker makes a timer expire.
     TimerWoken(CoreId, TimerId),
     /// The heartbeats of a stalled core are due.
@@ -85,6 +89,8 @@ pub(super) enum NodeEvent {
     BlobStore(CoreId),
     /// The duration of blocking work has passed, so its closure runs.
     WorkEnds(CoreId, Ticket, Work),
+    /// The time has passed for which the closure of blocking work has slept.
+    WorkReturns(CoreId, Ticket, Parcel, Deferred),
     /// The service learns that its blocking work was refused.
     WorkRefused(CoreId, Ticket, Parcel),
     /// The request for a file with this number ends.
@@ -131,6 +137,7 @@ impl<S: Service> Simulation<S> {
             }
             Event::Arrive(wire, side) => self.arrive(wire, side),
             Event::CheckClosing(wire, side) => self.check_closing(wire, side),
+            Event::CheckSilence(wire, side, since) => self.check_silence(wire, side, since),
             Event::Reads(client) => self.client_reads_on(client),
             Event::ConnectRequest(caller, from, at) => self.connect_request(caller, from, &at),
             Event::ClientFails(client, why) => self.client_ends(client, why),
@@ -143,12 +150,13 @@ impl<S: Service> Simulation<S> {
                 }
             }
             Event::LinkDown(node, other, why) => self.link_down(node, other, why),
-            Event::LinkHeals(one, other) => self.heal_link(one, other),
+            Event::LinkHeals(one, other) => self.end_random_cut(one, other),
             Event::Flap(one, other, left) => self.flap(one, other, left),
             Event::ServerAction(client, action) => self.apply_server_action(client, action),
             Event::NodeFault => self.inject_node_fault(),
             Event::Restart((node, generation)) => {
-                if !self.node(node).alive && self.node(node).generation == generation && generation > 0 {
+                let found = self.node(node);
+                if !found.alive && !found.is_held_down && found.generation == generation && generation > 0 {
                     self.restart(node);
                 }
             }
@@ -162,7 +170,7 @@ impl<S: Service> Simulation<S> {
                     self.turn(node, core);
                 }
             }
-            NodeEvent::AimedCrash => self.inject_aimed_crash(node),
+            NodeEvent::AimedCrash(crash) => self.inject_aimed_crash(node, crash),
             NodeEvent::TimerWoken(core, timer) => self.expire_timer(node, core, timer),
             NodeEvent::Heartbeats(core) => self.send_heartbeats(node, core),
             NodeEvent::Fails(why) => self.fail_on_request(node, why),
@@ -178,6 +186,10 @@ impl<S: Service> Simulation<S> {
             NodeEvent::BlobStore(core) => self.carry_out_blob_request(node, core),
             NodeEvent::WorkRefused(core, ticket, result) => self.report_work(node, core, ticket, result),
             NodeEvent::WorkEnds(core, ticket, work) => self.finish_work(node, core, ticket, work),
+            NodeEvent::WorkReturns(core, ticket, result, deferred) => {
+                self.visit(node, self.now_on(node), |_| deferred.0.map(|deliver| deliver()));
+                self.release_thread(node, core, ticket, result);
+            }
             NodeEvent::File(number) => self.finish_file_request(node, number),
             NodeEvent::Udp(socket, event) => self.report_udp(node, socket, event),
             NodeEvent::Commit(core) => self.commit_ends(node, core),

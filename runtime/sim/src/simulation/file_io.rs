@@ -7,11 +7,13 @@ use crate::disk::RETRY;
 use crate::file_system::DiskState;
 use core::time::Duration;
 use machine::file_io::{FileAccess, FileRequest, PathChange};
-use machine::{CoreId, NodeId, Service, Ticket};
+use machine::{CoreId, NodeId, Service, Ticket, WallTime};
 use std::path::Path;
 
 /// The range of a request's duration, in nanoseconds.
 const DURATION: (u64, u64) = (10_000, 1_000_000);
+/// The period of the kernel's tick with the common setting of 250 Hz.
+const FILE_TIME_MICROS: u64 = 4000;
 
 impl<S: Service> Simulation<S> {
     /// Returns the contents of a file that the node's tasks can open, or `None` if there is no such file.
@@ -39,7 +41,7 @@ impl<S: Service> Simulation<S> {
         ticket: Ticket,
         request: FileRequest,
     ) {
-        let time = self.now_on(node).wall;
+        let time = self.file_time(node);
         let number = self.node_mut(node).files.begin(core, ticket, request, time);
         let mut duration = Duration::from_nanos(self.rngs.disk.between(DURATION.0, DURATION.1));
         duration += self.draw_disk_delay(node);
@@ -47,20 +49,26 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn finish_file_request(&mut self, node: NodeId, number: u64) {
-        if self.node(node).is_disk_hung {
+        if self.is_disk_hung(node) {
             return self.schedule_on(node, self.time + RETRY, NodeEvent::File(number));
         }
         let Some(pending) = self.node_mut(node).files.take(number) else { return };
         for bytes in written_parts(&pending.request) {
             self.trace.bytes(bytes);
         }
-        let time = self.now_on(node).wall;
+        let time = self.file_time(node);
         let disk = self.disk_state(node, pending.core, &pending.request);
         let files = &mut self.nodes[usize::from(node.0)].files;
         for (core, ticket, reply) in files.finish(pending, disk, time, &mut self.rngs.disk) {
             self.core_mut(node, core).context.reports.push_back(CoreReport::File(ticket, reply));
             self.wake_soon(node, core);
         }
+    }
+
+    /// Linux takes the times of files from a coarse clock, so two changes may have the same time.
+    fn file_time(&self, node: NodeId) -> WallTime {
+        let micros = self.now_on(node).wall.micros();
+        WallTime::from_micros(micros - micros % FILE_TIME_MICROS)
     }
 
     /// Injects the faults that this request can suffer. An injected failure affects only this request, because a failed log would end an
@@ -70,8 +78,7 @@ impl<S: Service> Simulation<S> {
         let is_sync = matches!(request, FileRequest::Access(_, FileAccess::Sync { .. }));
         let needs_space = is_write || matches!(request, FileRequest::Access(_, FileAccess::Allocate(_)));
         if (is_sync || is_write)
-            && (self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
-                || self.core_mut(node, core).context.log.failed)
+            && (self.does_write_fail(node) || self.core_mut(node, core).context.log.failed)
         {
             self.note(None, if is_sync { "failed sync" } else { "failed write" }, u64::from(node.0), 0);
             DiskState::Failed

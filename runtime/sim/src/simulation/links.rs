@@ -145,6 +145,15 @@ impl<S: Service> Simulation<S> {
     /// link go down within a few seconds. Until the link is repaired, new connections between the two nodes time out. Existing connections
     /// between their services stay open, but deliver nothing in a blocked direction.
     pub fn cut_link(&mut self, from: NodeId, to: NodeId, both: bool) {
+        self.links.direction(from, to).is_held = self.setup.checks.varies_order;
+        if both {
+            self.links.direction(to, from).is_held = self.setup.checks.varies_order;
+        }
+        self.block_link(from, to, both);
+    }
+
+    pub(super) fn block_link(&mut self, from: NodeId, to: NodeId, both: bool) {
+        self.watch_for_silence(|nodes| nodes.contains(&from) && nodes.contains(&to));
         let what = if both { "link cut" } else { "link cut one way" };
         self.note(None, what, u64::from(from.0), u64::from(to.0));
         self.links.direction(from, to).cut = true;
@@ -159,9 +168,24 @@ impl<S: Service> Simulation<S> {
 
     /// Repairs the link between two nodes in both directions.
     pub fn heal_link(&mut self, one: NodeId, other: NodeId) {
+        self.links.direction(one, other).is_held = false;
+        self.links.direction(other, one).is_held = false;
+        self.end_random_cut(one, other);
+    }
+
+    /// Repairs the directions of a link that the test has not cut.
+    pub(super) fn end_random_cut(&mut self, one: NodeId, other: NodeId) {
+        let was_cut = self.links.is_cut(one, other);
         for (from, to) in [(one, other), (other, one)] {
-            if core::mem::replace(&mut self.links.direction(from, to).cut, false) {
+            let direction = self.links.direction(from, to);
+            if !direction.is_held && core::mem::replace(&mut direction.cut, false) {
                 self.link_delivers(from, to);
+            }
+        }
+        if self.setup.checks.varies_order && was_cut {
+            self.disturbed_until = self.disturbed_until.max(self.time);
+            if !self.links.is_cut(one, other) {
+                self.note(None, "link healed", u64::from(one.0), u64::from(other.0));
             }
         }
         self.link_retry(one, other);

@@ -6,6 +6,10 @@ use std::net::IpAddr;
 
 /// The largest drift of a monotonic clock, in parts per million.
 const DRIFT_MAX: u32 = 100_000;
+/// The largest drift of [`Faults::clocks_drift`](crate::Faults::clocks_drift).
+const RANDOM_DRIFT_MAX: u64 = 500;
+/// The largest error of a wall clock without a fault, which is usual for NTP over the internet.
+const SKEW_MICROS_MAX: u64 = 10_000;
 
 /// The sizes of random steps of a wall clock, in seconds: a leap second, accumulated drift, a wrong time zone, and two wrong dates.
 const CLOCK_STEPS: [i64; 5] = [1, 90, 3600, 3 * 86_400, 400 * 86_400];
@@ -24,6 +28,17 @@ impl<S: Service> Simulation<S> {
         self.add_node(node);
         self.name_node(node, name);
         node
+    }
+
+    /// Gives a new node the errors that real clocks have even with NTP.
+    pub(super) fn disturb_clocks(&mut self, node: NodeId) {
+        let mut rng = self.rngs.seed.derive("clocks", node.0.into()).stream("errors");
+        let mut draw = |most: u64| rng.between(0, 2 * most) as i64 - most as i64;
+        self.node_mut(node).wall_shift_us = draw(SKEW_MICROS_MAX);
+        if self.setup.faults.clocks_drift {
+            let now = self.time;
+            self.node_mut(node).clock.set_drift(now, draw(RANDOM_DRIFT_MAX) as i32);
+        }
     }
 
     /// Makes a node the one that runs the test. Random faults then affect only its connections.

@@ -9,10 +9,10 @@ use crate::context::{CoreReport, ProcessState, SimContext};
 use crate::disk::Log;
 use crate::file_system::FileSystem;
 use crate::net::{Owner, name_of};
+use crate::trace::NoteKind;
 use crate::udp::UdpSockets;
 use core::time::Duration;
 use machine::buffer_budget::SharedTotal;
-use machine::id::Key;
 use machine::log_reader::{LogReader, RecoveringCores};
 use machine::{CoreId, DisconnectReason, Instant, Metrics, NodeId, Parcel, Recovered, Service, ShardInfo};
 use std::collections::{BTreeMap, VecDeque};
@@ -47,7 +47,9 @@ impl<S: Service> Simulation<S> {
         self.nodes.push(Node {
             name: name_of(node).into(),
             is_spared: false,
-            changes_before_crash: 0,
+            aimed_crash: None,
+            is_held_down: false,
+            may_fail: false,
             alive: false,
             generation: 0,
             is_powered_off: false,
@@ -63,6 +65,9 @@ impl<S: Service> Simulation<S> {
             earlier_logs: Vec::new(),
             disk_delay: (Duration::ZERO, Duration::ZERO),
             is_disk_hung: false,
+            do_writes_fail: false,
+            hung_until: Instant::ZERO,
+            drain_began: None,
             files: FileSystem::default(),
             udp: UdpSockets::default(),
             blobs: BlobStore::default(),
@@ -76,6 +81,9 @@ impl<S: Service> Simulation<S> {
             sent_packets: 0,
             sent_bytes: 0,
         });
+        if self.setup.checks.varies_order && node.0 > 0 {
+            self.disturb_clocks(node);
+        }
     }
 
     /// Passes on the stored data that one core recovers. `logs` has the current log of each core.
@@ -94,6 +102,30 @@ impl<S: Service> Simulation<S> {
     /// Starts a node: creates each shard, replays its log and calls `on_ready`.
     pub(super) fn start(&mut self, node: NodeId) {
         let generation = self.node(node).generation + 1;
+        let (cores, _) =
+            self.visit(node, self.now_on(node), |simulation| simulation.recover_cores(node, generation));
+        self.check_for_panic(node);
+        let lanes = (0..cores.len() * cores.len()).map(|_| Lane::default()).collect();
+        let found = self.node_mut(node);
+        found.generation = generation;
+        found.alive = true;
+        found.is_powered_off = false;
+        found.is_held_down = false;
+        found.do_writes_fail = false;
+        found.drain_began = None;
+        found.lanes = lanes;
+        found.listeners.clear();
+        // A real process that was killed runs no destructors, so their panics, escapes and logs do not count.
+        self.visit(node, self.now_on(node), |simulation| simulation.node_mut(node).cores = cores);
+        let _ = machine::take_caught_panic();
+        self.sandbox.iter().for_each(|sandbox| drop((sandbox.take_escape(), sandbox.take_notes())));
+        for core in self.core_ids(node) {
+            self.call(node, core, "on_start", (generation, 0), |shard, out| shard.on_ready(out));
+            self.wake_soon(node, core);
+        }
+    }
+
+    fn recover_cores(&mut self, node: NodeId, generation: u64) -> Vec<Core<S>> {
         let core_count = self.node(node).core_count;
         let kept = self.node_mut(node).take_logs();
         let process = ProcessState {
@@ -121,7 +153,13 @@ impl<S: Service> Simulation<S> {
             if reader.is_none() {
                 self.replay(node, &kept, number, |recovered| shard.on_recover(recovered));
             }
-            cores.push(Core { shard, context, turn_at: None, busy_until: self.time });
+            cores.push(Core {
+                shard,
+                context,
+                turn_at: None,
+                busy_until: self.time,
+                blocked_until: self.time,
+            });
         }
         if let Some(mut reader) = reader {
             let mut cores =
@@ -136,21 +174,7 @@ impl<S: Service> Simulation<S> {
             );
             core.context.log = log;
         }
-        self.check_for_panic(node);
-        let lanes = (0..cores.len() * cores.len()).map(|_| Lane::default()).collect();
-        let found = self.node_mut(node);
-        found.generation = generation;
-        found.alive = true;
-        found.is_powered_off = false;
-        found.cores = cores;
-        // A real process that was killed runs no destructors, so their panics do not count.
-        let _ = machine::take_caught_panic();
-        found.lanes = lanes;
-        found.listeners.clear();
-        for core in self.core_ids(node) {
-            self.call(node, core, "on_start", (generation, 0), |shard, out| shard.on_ready(out));
-            self.wake_soon(node, core);
-        }
+        cores
     }
 
     /// Returns whether the node is running.
@@ -177,12 +201,21 @@ impl<S: Service> Simulation<S> {
     /// Other nodes receive nothing more on their connections to this node. Such a connection is reset only when this node has restarted and
     /// then receives data on that connection.
     pub fn power_cut(&mut self, node: NodeId) {
+        self.keep_down(node);
         self.down(node, true);
     }
 
-    /// Kills the node's process. Its open connections are reset, and disk writes already submitted to the kernel may survive.
+    /// Kills the node's process. Disk writes already submitted to the kernel may survive. As on Linux, the streams of tasks end
+    /// normally unless they have unread input. Other connections do so only with [`vary_order`](crate::Runs::vary_order), and are otherwise reset.
     pub fn kill(&mut self, node: NodeId) {
+        self.keep_down(node);
         self.down(node, false);
+    }
+
+    /// Keeps random faults from starting the node again after its current process.
+    #[doc(hidden)]
+    pub fn keep_down(&mut self, node: NodeId) {
+        self.node_mut(node).is_held_down = self.setup.checks.varies_order;
     }
 
     /// Pauses the node's process for `span`, like SIGSTOP. The disk and the network keep working, so their events
@@ -193,6 +226,7 @@ impl<S: Service> Simulation<S> {
         }
         self.note(None, "pause", u64::from(node.0), machine::time::nanos(span));
         let until = self.time + span;
+        self.disturbed_until = self.disturbed_until.max(until);
         for core in self.core_ids(node) {
             self.hold_core(node, core, until);
         }
@@ -240,30 +274,38 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn fail_on_request(&mut self, node: NodeId, why: String) {
-        self.failures.get_or_insert_default().push((node, why));
-        self.kill(node);
+        if let Some(failures) = &mut self.failures {
+            failures.push((node, why));
+            self.kill(node);
+        } else {
+            self.explain(Some(node), NoteKind::Log, || format!("the process fails: {why}\n"));
+            self.end_failed_process(node);
+        }
     }
 
     /// Handles `Context::restart`. Kills the node, and starts it again unless it was shutting down.
     pub(super) fn restart_on_request(&mut self, node: NodeId) {
         self.note(None, "restart requested", u64::from(node.0), 0);
-        self.kill(node);
+        self.down(node, false);
         if !self.node(node).cores.iter().any(|core| core.context.draining) {
             return self.plan_restart(node, RESTART_DELAY);
         }
         self.node_mut(node).cores.iter_mut().for_each(|core| core.context.drained = true);
     }
 
-    fn down(&mut self, node: NodeId, power: bool) {
+    pub(super) fn down(&mut self, node: NodeId, power: bool) {
+        let is_alive = self.node(node).alive;
+        if is_alive || (power && self.setup.checks.traces_tasks()) {
+            let end = if self.setup.checks.traces_tasks() && self.drained(node) { "exit" } else { "kill" };
+            self.note(None, if power { "power cut" } else { end }, u64::from(node.0), 0);
+        }
         self.interrupt_disk(node, power);
-        if !self.node(node).alive {
-            if power && self.setup.checks.traces_tasks() {
-                self.note(None, "power cut", u64::from(node.0), 0);
-            }
+        if !is_alive {
             return;
         }
-        let end = if self.setup.checks.traces_tasks() && self.drained(node) { "exit" } else { "kill" };
-        self.note(None, if power { "power cut" } else { end }, u64::from(node.0), 0);
+        if power {
+            self.watch_for_silence(|nodes| nodes.contains(&node));
+        }
         let found = self.node_mut(node);
         found.alive = false;
         found.is_powered_off = power;
@@ -278,6 +320,9 @@ impl<S: Service> Simulation<S> {
             let (log, torn) = log.cut(power, unchecked, &mut self.rngs.disk);
             if torn {
                 self.counts.count("log lost its tail");
+                self.explain(Some(node), NoteKind::Loss, || {
+                    format!("the log of core {} has lost records that were not durable yet", core.0)
+                });
             }
             let found = self.node_mut(node);
             found.kept.push(log);
@@ -288,38 +333,6 @@ impl<S: Service> Simulation<S> {
         for other in (0..self.setup.nodes).map(NodeId).filter(|other| *other != node) {
             self.link_ends(node, other, why);
             self.links.direction(node, other).up = false;
-        }
-    }
-
-    fn drop_wires(&mut self, node: NodeId, power: bool) {
-        for key in self.wires.keys() {
-            let Some(wire) = self.wires.get(key) else { continue };
-            let ours = wire.ends.map(|owner| owner.node() == Some(node));
-            if ours == [true; 2] {
-                self.wires.remove(key);
-            } else if let Some(side) = ours.iter().position(|is_ours| *is_ours) {
-                self.leave(key, side, power);
-            }
-        }
-    }
-
-    /// Closes a connection end that belonged to a node that has gone down. The close is graceful only if the process
-    /// had closed the connection, all its output was delivered, and the machine still has power.
-    fn leave(&mut self, key: Key, side: usize, power: bool) {
-        let Some(wire) = self.wires.get_mut(key) else { return };
-        let is_over =
-            matches!(wire.ends[side], Owner::Lingering(..)) && wire.flows[side].progress(0).is_delivered;
-        match (power, is_over) {
-            (false, true) => wire.ends[side] = Owner::Closed,
-            (false, false) => self.abort_end(key, side, DisconnectReason::Reset),
-            (true, _) if wire.nodes.is_some() => {
-                wire.ends[side] = Owner::Closed;
-                wire.flows[side].waiting.clear();
-                wire.flows[side].fin_sent = true;
-                wire.flows[1 - side].arrived.clear();
-                self.pump(key, 1 - side);
-            }
-            (true, _) => self.abort_end(key, side, DisconnectReason::TimedOut),
         }
     }
 
@@ -334,11 +347,13 @@ impl<S: Service> Simulation<S> {
     /// Starts a graceful shutdown of every core of a node, with the setup's `shutdown_timeout`.
     pub fn drain(&mut self, node: NodeId) {
         self.drain_within(node, self.setup.shutdown_timeout);
+        self.node_mut(node).drain_began = Some(self.time);
     }
 
     /// Starts a graceful shutdown of every core of a node. After `span`, the node no longer waits for its clients.
     pub fn drain_within(&mut self, node: NodeId, span: Duration) {
         self.node_mut(node).drain_by = self.time + span;
+        self.node_mut(node).drain_began = None;
         let by = self.node(node).clock.reading_at(self.time + span);
         for core in self.core_ids(node) {
             let context = &mut self.core_mut(node, core).context;

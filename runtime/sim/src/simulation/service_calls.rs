@@ -6,7 +6,10 @@ use crate::context::{CoreReport, Ends, Request, SimContext};
 use crate::net::Owner;
 use crate::setup::Faults;
 use crate::trace::sentences;
-use machine::{CoreId, DisconnectReason, EventTiming, FANOUT_MAX, Instant, Metrics, NodeId, Service, Ticket};
+use core::time::Duration;
+use machine::{
+    CoreId, DisconnectReason, EventTiming, FANOUT_MAX, Instant, Metrics, NodeId, Now, Service, Ticket,
+};
 
 /// `on_event_timed` reports a random duration between these two bounds, in nanoseconds, unless the `slow_event` fault is injected.
 const EVENT_NANOS_MIN: u64 = 200;
@@ -17,12 +20,6 @@ const EVENT_NANOS_MAX: u64 = 20_000;
 fn event_of(step: &str) -> Option<machine::Event> {
     let name = step.split(' ').next()?.strip_prefix("on_")?;
     machine::Event::ALL.into_iter().find(|event| event.name() == name)
-}
-
-/// Unlike `panic!`, it prints no place and no backtrace, which would lead the reader into the simulator.
-fn fail_test(message: String) -> ! {
-    eprintln!("{message}");
-    std::panic::resume_unwind(Box::new(message))
 }
 
 impl<S: Service> Simulation<S> {
@@ -57,10 +54,21 @@ impl<S: Service> Simulation<S> {
         event: impl FnOnce(&mut S, &mut SimContext<S::Message>),
     ) {
         let now = self.now_on(node);
-        let found = self.core_mut(node, core);
-        found.context.begin(now);
-        event(&mut found.shard, &mut found.context);
-        let fanout = found.context.fanout;
+        // Code that has blocked earlier in this turn has already seen a later time.
+        let lead = self.core_mut(node, core).blocked_until.since(self.time);
+        let now = Now { at: now.at + lead, wall: now.wall + lead };
+        let was_drained = self.core_mut(node, core).context.drained;
+        let ((), blocked) = self.visit(node, now, |simulation| {
+            let found = simulation.core_mut(node, core);
+            found.context.begin(now);
+            event(&mut found.shard, &mut found.context);
+        });
+        if !blocked.is_zero() {
+            let until = self.time + lead + blocked;
+            self.core_mut(node, core).blocked_until = until;
+            self.hold_core(node, core, until);
+        }
+        let SimContext { fanout, drained, .. } = self.core_mut(node, core).context;
         assert!(
             !self.setup.checks.is_strict || fanout <= FANOUT_MAX,
             "one event sent {fanout} messages on {core:?} of {node:?}, more than FANOUT_MAX ({FANOUT_MAX})"
@@ -74,15 +82,81 @@ impl<S: Service> Simulation<S> {
             self.carry_out(node, core, request);
         }
         self.check_for_panic(node);
+        if drained && !was_drained {
+            self.check_shutdown(node, now.at);
+        }
     }
 
-    /// Fails the test if the service has caught a panic, and the test has asked for that.
-    pub(super) fn check_for_panic(&self, node: NodeId) {
+    /// Runs code of a node in the sandbox. Returns its result, and the time for which it has slept or computed.
+    pub(super) fn visit<R>(
+        &mut self,
+        node: NodeId,
+        now: Now,
+        code: impl FnOnce(&mut Self) -> R,
+    ) -> (R, Duration) {
+        let Some(sandbox) = self.sandbox.clone() else { return (code(self), Duration::ZERO) };
+        self.visited = node;
+        sandbox.set_node(&self.node(node).name);
+        sandbox.enter(now, || code(self))
+    }
+
+    /// Moves the log and the fault points of the last visit to the trace.
+    pub(crate) fn collect_notes(&mut self) {
+        for (kind, text) in self.sandbox.as_ref().map(|sandbox| sandbox.take_notes()).unwrap_or_default() {
+            self.explain(Some(self.visited), kind, || text);
+        }
+    }
+
+    /// Fails the test if a core has completed its shutdown only because of the timeout.
+    fn check_shutdown(&self, node: NodeId, now: Instant) {
+        let found = self.node(node);
+        let Some(began) = found.drain_began.filter(|_| now >= found.clock.reading_at(found.drain_by)) else {
+            return;
+        };
+        let is_delayed = self.disturbed_until > began
+            || found.is_disk_hung
+            || self.links.directions.values().any(|link| link.cut);
+        if self.setup.checks.fails_on_late_shutdown
+            && self.failures.is_none()
+            && !found.may_fail
+            && !is_delayed
+        {
+            let (name, timeout, work) =
+                (&found.name, found.drain_by.since(began), (self.list_work)(self, node));
+            self.fail_test(format!("the shutdown of {name} has timed out after {timeout:?}, which cancels its unfinished work\n{work}"));
+        }
+    }
+
+    /// From now on, the test does not fail if this node's shutdown times out. `Context::fail` then only ends the node's process.
+    pub fn allow_failures_of(&mut self, node: NodeId) {
+        self.node_mut(node).may_fail = true;
+    }
+
+    /// Sets the function that lists the unfinished work of a node whose shutdown has timed out.
+    #[doc(hidden)]
+    pub fn list_work_with(&mut self, list: fn(&Self, NodeId) -> String) {
+        self.list_work = list;
+    }
+
+    /// Fails the test if the last visit has escaped, or if the service has caught a panic and the test has asked for that.
+    pub(super) fn check_for_panic(&mut self, node: NodeId) {
+        self.collect_notes();
+        if let Some(escape) = self.sandbox.as_ref().and_then(|sandbox| sandbox.take_escape()) {
+            self.fail_test(escape);
+        }
         if self.setup.checks.fails_on_panics
             && let Some(message) = machine::take_caught_panic()
         {
-            fail_test(format!("code on {} panicked: {message}", self.node(node).name));
+            self.fail_test(format!("code on {} panicked: {message}", self.node(node).name));
         }
+    }
+
+    /// Unlike `panic!`, it prints no place and no backtrace, which would lead the reader into the simulator.
+    fn fail_test(&self, message: String) -> ! {
+        if self.sandbox.is_none() {
+            eprintln!("{message}");
+        }
+        std::panic::resume_unwind(Box::new(message))
     }
 
     /// Chooses the duration to report for an event. It uses a separate random stream and does not advance virtual time.
@@ -139,11 +213,11 @@ impl<S: Service> Simulation<S> {
             Request::TracePart(name) => self.trace.part(self.time, (node, core), "runs", name),
             Request::ShutDown => self.drain(node),
             Request::Restart => self.schedule_on(node, self.time, NodeEvent::Restarts),
-            Request::Fail(why) if self.failures.is_some() => {
+            Request::Fail(why) if self.failures.is_some() || self.node(node).may_fail => {
                 self.schedule_on(node, self.time, NodeEvent::Fails(why))
             }
             Request::Fail(why) if self.setup.checks.traces_tasks() => {
-                fail_test(format!("{} has failed: {why}", self.node(node).name))
+                self.fail_test(format!("{} has failed: {why}", self.node(node).name))
             }
             Request::Fail(why) => panic!("{core:?} of {node:?} failed: {why}"),
         }

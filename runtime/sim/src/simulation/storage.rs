@@ -8,7 +8,9 @@ use super::blob_store::BlobStore;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
 use crate::disk::{Log, RETRY};
+use crate::faults::Kind;
 use crate::file_system::FileSystem;
+use crate::trace::NoteKind;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use machine::{CoreId, NodeId, Service, StorageEvent};
@@ -37,7 +39,7 @@ impl<S: Service> Simulation<S> {
     }
 
     fn commit_begins(&mut self, node: NodeId, core: CoreId) {
-        if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed") {
+        if self.does_write_fail(node) {
             self.submit_what_fits(node, core);
             return self.fail_disk_of(node, core);
         }
@@ -60,7 +62,7 @@ impl<S: Service> Simulation<S> {
     }
 
     fn snapshot_write_begins(&mut self, node: NodeId, core: CoreId) {
-        if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed") {
+        if self.does_write_fail(node) {
             self.fail_disk_of(node, core);
         } else if self.is_full(node) {
             self.abort_snapshots(node, core);
@@ -90,10 +92,23 @@ impl<S: Service> Simulation<S> {
     pub(super) fn interrupt_disk(&mut self, node: NodeId, is_power_cut: bool) {
         self.interrupt_blob_store(node, is_power_cut);
         let (found, rng) = (&mut self.nodes[usize::from(node.0)], &mut self.rngs.disk);
+        let before = (is_power_cut && self.trace.takes_notes()).then(|| found.files.clone());
         found.files.end_process(is_power_cut, rng);
         if is_power_cut {
             found.kept.iter_mut().for_each(|log| log.cut_power_after_exit(rng));
         }
+        for loss in before.map(|before| found.files.losses_since(&before)).unwrap_or_default() {
+            self.explain(Some(node), NoteKind::Loss, || loss);
+        }
+    }
+
+    pub(super) fn does_write_fail(&mut self, node: NodeId) -> bool {
+        self.inject_on(Some(node), Kind::DiskError, self.setup.faults.disk_fails)
+            || self.node(node).do_writes_fail
+    }
+
+    pub(super) fn is_disk_hung(&self, node: NodeId) -> bool {
+        self.node(node).is_disk_hung || (self.node(node).hung_until > self.time && !self.faults_stopped)
     }
 
     /// Returns the time by which a slow disk delays its next operation.
@@ -102,16 +117,22 @@ impl<S: Service> Simulation<S> {
         if delay < longest {
             delay += self.random_duration(longest - delay);
         }
-        if self.inject_fault(self.setup.faults.slow_disk, "fault: slow disk") {
-            delay += self.random_duration(self.setup.faults.slow_disk_max);
-        }
         delay
+            + self.inject_delay(
+                Some(node),
+                Kind::SlowDisk,
+                self.setup.faults.slow_disk,
+                self.setup.faults.slow_disk_max,
+            )
     }
 
     pub(super) fn is_full(&mut self, node: NodeId) -> bool {
-        if self.inject_fault(self.setup.faults.full, "fault: disk full") {
-            let until = self.time + self.random_duration(self.setup.faults.full_max);
-            self.node_mut(node).full_until = until;
+        // A disk that could fill up again while it is full would stay full under a steady load.
+        let is_full = self.setup.checks.varies_order && self.node(node).full_until > self.time;
+        let rate = if is_full { 0 } else { self.setup.faults.full };
+        let duration = self.inject_delay(Some(node), Kind::DiskFull, rate, self.setup.faults.full_max);
+        if !duration.is_zero() {
+            self.node_mut(node).full_until = self.time + duration;
         }
         let found = self.node(node);
         let is_injected = found.full_until > self.time && !self.faults_stopped;
@@ -134,7 +155,7 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn commit_ends(&mut self, node: NodeId, core: CoreId) {
-        if self.node(node).is_disk_hung {
+        if self.is_disk_hung(node) {
             return self.schedule_on(node, self.time + RETRY, NodeEvent::Commit(core));
         }
         let event = self.log_mut(node, core).end();
@@ -142,7 +163,7 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn snapshot_write_ends(&mut self, node: NodeId, core: CoreId) {
-        if self.node(node).is_disk_hung {
+        if self.is_disk_hung(node) {
             return self.schedule_on(node, self.time + RETRY, NodeEvent::SnapshotWrite(core));
         }
         // On a failed disk, the end of the process decides whether the write has taken effect.
@@ -245,6 +266,12 @@ impl<S: Service> Simulation<S> {
         found.children_spawned.resize(image.kept.len(), 0);
         (found.kept, found.earlier_logs, found.blobs) = (image.kept, image.earlier_logs, image.blobs);
         found.files = image.files;
+    }
+
+    /// Like [`fail_disk`](Self::fail_disk), but the service learns of the failure only when it writes.
+    pub fn fail_writes(&mut self, node: NodeId) {
+        self.note(None, "disk failed", u64::from(node.0), 0);
+        self.node_mut(node).do_writes_fail = true;
     }
 
     /// Makes the node's disk fail. Nothing more is stored until the node restarts.

@@ -6,6 +6,7 @@ use super::events::Event;
 use super::variation::draw_cut;
 use crate::context::{Conn, Ends};
 use crate::direct_socket::Calls;
+use crate::faults::Kind;
 use crate::net::{Owner, Packet, move_front};
 use core::time::Duration;
 use machine::direct_io::ReadMode;
@@ -65,12 +66,13 @@ impl<S: Service> Simulation<S> {
             self.wires.get(ends.wire).filter(|wire| available > 0 && !wire.flows[ends.side].fin_sent)?;
         // The `reset` fault does not apply to the pipes of child processes.
         let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
+        let sender = wire.ends[ends.side].node();
         let size = if self.inject_fault(self.setup.faults.cut, "fault: cut packet") {
             draw_cut(available.min(PACKET_MAX), self.setup.checks.varies_order, &mut self.rngs.network)
         } else {
             available.min(PACKET_MAX)
         };
-        if !is_pipe && self.inject_fault(self.setup.faults.reset, "fault: reset") {
+        if !is_pipe && self.inject_on(sender, Kind::Reset, self.setup.faults.reset) {
             self.inject_reset(ends);
             return None;
         }
@@ -133,12 +135,15 @@ impl<S: Service> Simulation<S> {
         Duration::from_nanos(self.rngs.network.between(nanos.0, nanos.1))
     }
 
+    /// Like [`packet_delay`](Self::packet_delay), but the packet may be stalled.
+    pub(super) fn draw_transit_time(&mut self, sender: Option<NodeId>) -> Duration {
+        self.packet_delay()
+            + self.inject_delay(sender, Kind::Stall, self.setup.faults.stall, self.setup.faults.stall_max)
+    }
+
     fn send_packet(&mut self, key: Key, side: usize, packet: Packet) {
-        let mut delay = self.packet_delay();
-        if self.inject_fault(self.setup.faults.stall, "fault: stall") {
-            delay += self.random_duration(self.setup.faults.stall_max);
-        }
-        let at = self.time + delay;
+        let sender = self.wires.get(key).and_then(|wire| wire.ends[side].node());
+        let at = self.time + self.draw_transit_time(sender);
         let Some(wire) = self.wires.get_mut(key) else { return };
         let flow = &mut wire.flows[side];
         match &packet {
@@ -204,7 +209,7 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Returns whether traffic towards this side of the wire is blocked by a cut link or a power cut.
-    fn is_cut_off(&self, key: Key, side: usize) -> bool {
+    pub(super) fn is_cut_off(&self, key: Key, side: usize) -> bool {
         let Some(nodes) = self.wires.get(key).and_then(|wire| wire.nodes) else { return false };
         let (from, to) = (nodes[1 - side], nodes[side]);
         self.node(to).is_powered_off

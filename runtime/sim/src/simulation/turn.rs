@@ -5,6 +5,8 @@
 use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::{FromLink, MessageBytes};
+use crate::faults::Kind;
+use crate::net::Owner;
 use machine::forward::ForwardedCall;
 use machine::message::Message;
 use machine::{ConnId, CoreId, Instant, LAZY_BYTES_MAX, NodeId, Peer, Service, TimerId};
@@ -39,9 +41,8 @@ impl<S: Service> Simulation<S> {
     fn begin_turn(&mut self, node: NodeId, core: CoreId) {
         let mut busy = core::time::Duration::from_nanos(self.rngs.schedule.between(1_000, 20_000));
         self.count_cpu_time(node, core, busy);
-        if self.inject_fault(self.setup.faults.slow_turn, "fault: slow turn") {
-            busy += self.random_duration(self.setup.faults.slow_turn_max);
-        }
+        let faults = &self.setup.faults;
+        busy += self.inject_delay(Some(node), Kind::SlowTurn, faults.slow_turn, faults.slow_turn_max);
         let until = self.time + busy;
         let found = self.core_mut(node, core);
         found.turn_at = None;
@@ -244,14 +245,16 @@ impl<S: Service> Simulation<S> {
     pub(super) fn flush_output(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
         let Some(ends) = found.ends else { return };
-        let finish = found.finish;
-        if found.is_reset() {
+        let (finish, is_reset) = (found.finish, found.is_reset());
+        let is_unix_write = found.is_task_stream && found.addresses.is_none() && !found.pending.is_empty();
+        if is_reset || (is_unix_write && self.refuse_unix_write(Owner::Service(node, core, conn), ends)) {
             self.core_mut(node, core).context.discard_output(conn);
             if finish {
                 self.finish_after_reset(ends);
             }
             return;
         }
+        let found = self.core_mut(node, core).context.conn(conn).expect("it was just found");
         let pending = core::mem::take(&mut found.pending);
         if core::mem::take(&mut found.awaits_flush) {
             found.flush_due = true;

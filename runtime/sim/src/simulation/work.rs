@@ -1,11 +1,14 @@
 //! The simulated thread pool for blocking work. Work occupies one of its node's threads for a random duration. The
 //! closure runs at the end of that duration, so if the service sets a shared flag in the meantime (to cancel the work, for example), the
-//! closure sees the flag. If the node's process ends first, the closure is dropped without running.
+//! closure sees the flag. If the node's process ends first, the closure is dropped without running. A closure that sleeps or waits for the
+//! clock keeps its thread for that much longer.
 
 use super::Simulation;
 use super::events::NodeEvent;
 use super::variation::draw_work_nanos;
+use crate::Faults;
 use crate::context::CoreReport;
+use crate::faults::Kind;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use machine::time::nanos;
@@ -57,14 +60,30 @@ impl<S: Service> Simulation<S> {
                 self.setup.checks.varies_order,
                 rng,
             ));
+            let Faults { slow_work, slow_work_max, .. } = self.setup.faults;
+            let rate = if self.setup.checks.varies_order { slow_work } else { 0 };
+            let duration = duration + self.inject_delay(Some(node), Kind::SlowWork, rate, slow_work_max);
             self.schedule_on(node, self.time + duration, NodeEvent::WorkEnds(core, ticket, work));
         }
     }
 
     pub(super) fn finish_work(&mut self, node: NodeId, core: CoreId, ticket: Ticket, work: Work) {
-        self.core_mut(node, core).context.pending_work -= 1;
-        let result = work.run();
+        let (result, blocked) = self.visit(node, self.now_on(node), |_| work.run());
         self.check_for_panic(node);
+        if blocked.is_zero() {
+            self.release_thread(node, core, ticket, result);
+        } else {
+            let deferred = self.sandbox.as_ref().map(|sandbox| sandbox.take_deferred()).unwrap_or_default();
+            self.schedule_on(
+                node,
+                self.time + blocked,
+                NodeEvent::WorkReturns(core, ticket, result, deferred),
+            );
+        }
+    }
+
+    pub(super) fn release_thread(&mut self, node: NodeId, core: CoreId, ticket: Ticket, result: Parcel) {
+        self.core_mut(node, core).context.pending_work -= 1;
         self.report_work(node, core, ticket, result);
         self.node_mut(node).pool.busy -= 1;
         self.start_next_work(node);

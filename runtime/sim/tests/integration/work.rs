@@ -161,7 +161,7 @@ impl Service for Retrier {
 
 #[test]
 fn typed_work_reports_panics_and_is_refused_before_the_core_stops_reading() {
-    sim::seeds(2).run::<Retrier>((), |sim| {
+    sim::seeds(2).fail_on_panics(false).run::<Retrier>((), |sim| {
         sim.run_until(|sim| sim.shard(NodeId(0), CoreId(0)).work.pending() == 0);
         let Retrier { refused, outcomes, .. } = sim.shard(NodeId(0), CoreId(0));
         assert_eq!(*refused, BTreeSet::from([WORK_PENDING_MAX - 1]));

@@ -200,3 +200,39 @@ fn main_outlives_a_spawned_server_only_if_it_awaits_the_shutdown() {
         });
     }
 }
+
+/// Returns the order in which a `watch` channel wakes ten tasks, and the branches that `select!` then picks.
+async fn choices_of_tokio() -> Vec<u8> {
+    let (commit, watched) = tokio::sync::watch::channel(());
+    let (sender, mut woken) = tokio::sync::mpsc::unbounded_channel();
+    for number in 0..10 {
+        let (mut watched, sender) = (watched.clone(), sender.clone());
+        spawn(async move { watched.changed().await.is_ok() && sender.send(number).is_ok() });
+    }
+    sleep(PAUSE).await;
+    commit.send_replace(());
+    let mut choices = Vec::new();
+    for _ in 0..10 {
+        choices.extend(woken.recv().await);
+        tokio::select! {
+            () = async {} => choices.push(0),
+            () = async {} => choices.push(1),
+        }
+    }
+    choices
+}
+
+#[test]
+fn watch_and_select_follow_the_seed() {
+    let [first, second] = [(); 2].map(|()| {
+        let runs = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
+        let own = runs.clone();
+        ringwise::world::run(ringwise::world::seeds(10), async move |_| {
+            let choices = choices_of_tokio().await;
+            own.borrow_mut().push(choices);
+        });
+        runs.take()
+    });
+    assert_eq!(first, second);
+    assert_ne!(first.first(), first.last());
+}

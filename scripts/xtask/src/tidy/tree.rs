@@ -11,11 +11,14 @@ const LINES_MAX: usize = 600;
 
 /// Crates whose root file must forbid unsafe code. The rule also applies to every crate directly in `systems/`, and to its program.
 const PURE: &[&str] =
-    &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/scaling", "scripts/xtask"];
+    &["runtime/machine", "runtime/state", "runtime/wire", "scripts/scaling", "scripts/xtask"];
 
 /// The crates that call C, each with the only file that may allow unsafe code. Their root files must contain `#![deny(unsafe_code)]`.
-const UNSAFE_MODULES: &[(&str, &str)] =
-    &[("systems/dht/scripting/src/", "stack.rs"), ("runtime/cli/src/", "process/allocator.rs")];
+const UNSAFE_MODULES: &[(&str, &str)] = &[
+    ("systems/dht/scripting/src/", "stack.rs"),
+    ("runtime/cli/src/", "process/allocator.rs"),
+    ("runtime/sim/src/", "sandbox/intercept.rs"),
+];
 
 /// Directories that are not checked: build output, results and git's data.
 const SKIPPED: &[&str] = &["target", ".git", "report", "bench-results", "corpus", "artifacts"];

@@ -25,7 +25,7 @@ impl TcpStream {
     }
 
     /// Sets the idle time before keep-alive probes, in whole seconds from 1 to 32,767. A vanished peer is detected after about twice that
-    /// time. A real accepted stream starts with [`Limits::keepalive`](crate::Limits::keepalive), and any other with `None`.
+    /// time. An accepted stream starts with [`Limits::keepalive`](crate::Limits::keepalive), and any other with `None`.
     pub fn set_keepalive(&self, idle: Option<Duration>) -> io::Result<()> {
         let seconds = idle.map_or(0, |idle| idle.as_secs().clamp(1, KEEPALIVE_SECONDS_MAX));
         self.0.socket().set_option(SocketOption::KeepaliveSeconds, seconds as u32)

@@ -94,7 +94,7 @@ fn app() -> App {
 /// Runs a generic test on one node and on three.
 macro_rules! on_both {
     ($app:expr, $faults:expr, $test:ident) => {
-        let runs = || sim::seeds(5).cores(3).faults($faults);
+        let runs = || sim::seeds(5).cores(3).faults($faults).fail_on_panics(false);
         runs().run::<AppService>($app, $test);
         runs().nodes(3).run::<ReplicatedService>($app.replicated(3), $test);
     };

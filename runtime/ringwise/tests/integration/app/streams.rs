@@ -35,7 +35,7 @@ pub(super) fn check<S: 'static>(
 ) {
     let app = app.accept(address(ECHO), echo).main(test);
     real_cores::run(|| Runtime::new(app.clone()));
-    sim::seeds(5).cores(3).faults(Faults::rough()).run(app, |sim: &mut Sim<S>| {
+    sim::seeds(5).cores(3).faults(Faults::rough()).fail_on_panics(false).run(app, |sim: &mut Sim<S>| {
         assert!(sim.run_within(3600 * SECOND, |sim| sim.drained(NodeId(0))), "the main task hangs");
     });
 }

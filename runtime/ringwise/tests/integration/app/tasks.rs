@@ -56,6 +56,7 @@ fn shutdown_waits_for_handlers_and_spawned_tasks_until_its_timeout() {
         sim.http_all(["/3", "/3600"].map(ClientRequest::post));
         let running = sim.start_http(ClientRequest::get("/2"));
         sim.run_for(SECOND);
+        sim.allow_failures_of(ringwise::NodeId(0));
         sim.shut_down();
         assert_eq!(sim.wait_http(running).unwrap().status, 200);
         assert_eq!(webhook.requests().len(), 1);

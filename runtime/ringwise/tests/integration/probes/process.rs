@@ -43,8 +43,9 @@ async fn a_child_dies_of_a_signal_that_its_parent_catches() {
     assert_eq!(Command::new("sh").args(["-c", "kill -ALRM $$"]).status().unwrap().code(), None);
 }
 
-probes![uncatchable_signals_are_refused, a_task_survives_the_panics_that_it_catches];
+probes![uncatchable_signals_are_refused];
 real_probes![
+    a_task_survives_the_panics_that_it_catches,
     every_listener_receives_a_signal_from_before_its_first_poll,
     a_signal_is_received_once_and_not_by_later_listeners,
     a_child_dies_of_a_signal_that_its_parent_catches,

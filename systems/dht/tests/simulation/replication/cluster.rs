@@ -66,7 +66,7 @@ pub(super) fn for_clusters_of(
     mut test: impl FnMut(&mut Cluster<'_>),
 ) -> Coverage {
     let mut coverage = Coverage::default();
-    let runs = sim::seeds(seeds).nodes(hosts).stopped().faults(faults);
+    let runs = sim::seeds(seeds).nodes(hosts).stopped().faults(faults).fail_on_panics(false).intercept(false);
     runs.run::<Dht>(Config::default(), |sim| {
         let mut cluster = Cluster::new(sim);
         test(&mut cluster);

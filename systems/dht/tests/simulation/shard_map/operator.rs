@@ -27,7 +27,8 @@ pub(super) struct Operator<'a> {
 
 pub(super) fn for_operators(seeds: u64, test: impl Fn(&mut Operator<'_>)) {
     let faults = Faults { delay: (MS / 100, 2 * MS), cut: 20, ..Faults::none() };
-    sim::seeds(seeds).nodes(9).stopped().faults(faults).run::<Dht>(Config::default(), |sim| {
+    let runs = sim::seeds(seeds).nodes(9).stopped().faults(faults).fail_on_panics(false).intercept(false);
+    runs.run::<Dht>(Config::default(), |sim| {
         sim.allow_failures();
         let mut operator = Operator { sim, seeds: BTreeMap::new(), expected_failures: 0 };
         test(&mut operator);
