@@ -243,6 +243,12 @@ pub fn blocked_time() -> Duration {
     .unwrap_or_default()
 }
 
+/// Like [`blocked_time`], for the start of a timer. It does not count as a reading of the clock.
+#[must_use]
+pub fn timer_lead() -> Duration {
+    visit(|visit| visit.blocked).unwrap_or_default()
+}
+
 /// Delivers the result of a blocking closure. If a simulated closure has slept, that happens only after that much virtual time.
 pub fn after_blocking(deliver: impl FnOnce() + 'static) {
     match VISIT.get().filter(|visit| !visit.blocked.is_zero()).and_then(|_| current()) {

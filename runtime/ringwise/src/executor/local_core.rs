@@ -243,7 +243,7 @@ impl LocalCore {
     /// Unlike [`now`](Self::now), this time includes the work of the current poll. It is exact to a few microseconds.
     #[inline]
     pub(crate) fn read_clock(&self) -> Instant {
-        if self.is_simulated { self.now().at } else { clock::estimate() }
+        if self.is_simulated { self.now().at + sim::host::timer_lead() } else { clock::estimate() }
     }
 
     /// Returns a number that is unique on this core.

@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Waits for at least this long, counted from the call.
 #[inline]
 pub fn sleep(duration: Duration) -> Sleep {
-    let now = LocalCore::simulated_time().unwrap_or_else(|| clock::estimate() + clock::ESTIMATE_ERROR_MAX);
+    let now = LocalCore::simulated_time()
+        .map_or_else(|| clock::estimate() + clock::ESTIMATE_ERROR_MAX, |now| now + sim::host::timer_lead());
     Sleep { deadline: None, timer: Timer::new(now + duration) }
 }
 
