@@ -100,7 +100,7 @@ pub use split_arc::{HeaderArc, SplitArc};
 pub use stand_in::{StandIn, StandInConfig};
 pub use supervisor::ProcessSupervisor;
 pub use supervisor::accounts::{Account, with_privilege_in_supervisor};
-pub use timers::clock;
+pub use timers::{clock, fast_clock};
 pub use unpin::unpin_this_thread;
 pub use wal::WalOptions;
 pub use wal::errors::{LogDamage, LogError};

@@ -2,6 +2,7 @@
 //! chooses its timer IDs freely and they could collide with the runtime's. The [turn](crate::turn) fires both sets.
 
 pub mod clock;
+pub mod fast_clock;
 pub(crate) mod tsc_clock;
 
 use machine::id::Key;

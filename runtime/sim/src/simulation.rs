@@ -52,12 +52,11 @@ use client::ClientState;
 use core::cell::RefCell;
 use core::ops::RangeInclusive;
 use core::time::Duration;
-use events::Event;
+use events::{AimedCrash, Event};
 use machine::{
     Address, ChildId, CoreId, Instant, ListenerId, NodeId, Now, Rng, Seed, Service, Slab, Ticket, WallTime,
     Work,
 };
-use node_faults::AimedCrash;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;

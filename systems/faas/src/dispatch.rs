@@ -9,7 +9,6 @@ mod assignment;
 mod leases;
 mod lending;
 mod local_worker;
-mod lost_workers;
 mod offers;
 mod owners;
 pub mod protocol;
@@ -36,11 +35,11 @@ use acknowledgements::Confirmations;
 use leases::HeldResult;
 use lending::Lending;
 use local_worker::LocalWorker;
-use lost_workers::Disconnected;
 use machine::{ConnId, Context, Instant, Rng};
 use offers::Offers;
-use resuming::Resuming;
+use resuming::{Disconnected, Resuming};
 use returns::Returns;
+use slow_tasks::SlowTasks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stopping::Stopping;
@@ -76,8 +75,7 @@ pub(crate) struct Dispatcher {
     requests: Vec<ConnId>,
     /// When to look for silent workers.
     check_at: Option<Instant>,
-    /// When to look for slow tasks.
-    slow_check_at: Option<Instant>,
+    slow_tasks: SlowTasks,
     /// When to look for prefetched tasks that have started.
     starts_at: Option<Instant>,
     /// Results that are held back until their large values, which are stored separately, are durable.
@@ -110,7 +108,7 @@ impl Dispatcher {
             workers_changed: false,
             requests: Vec::new(),
             check_at: None,
-            slow_check_at: None,
+            slow_tasks: SlowTasks::default(),
             starts_at: None,
             held_results: Vec::new(),
             scratch: Vec::new(),

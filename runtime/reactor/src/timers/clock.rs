@@ -1,21 +1,12 @@
 //! The monotonic clock and the wall clock. All cores measure instants from the same origin, which is the time at which
 //! the process first reads the monotonic clock.
 
-use super::tsc_clock::TscClock;
 use machine::{Instant, Now, WallTime};
-use std::cell::RefCell;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 /// After a part of an event, such as the poll of a task, the core reads its clocks again if their readings are this old.
 pub(crate) const STALENESS_MAX: Duration = Duration::from_micros(250);
-
-/// An [`estimate`] is early by at most this much.
-pub const ESTIMATE_ERROR_MAX: Duration = Duration::from_micros(1);
-
-thread_local! {
-    static ESTIMATOR: RefCell<TscClock> = const { RefCell::new(TscClock::STOPPED) };
-}
 
 /// Returns the time that `Instant::ZERO` stands for.
 #[must_use]
@@ -46,17 +37,4 @@ pub fn coarse() -> Instant {
     // SAFETY: the call writes only to `time`.
     unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC_COARSE, &raw mut time) };
     Instant::from_nanos(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
-}
-
-/// Like [`instant`], but several times as fast where the CPU has a suitable counter. The result may be a few microseconds late, so it is
-/// not monotonic.
-#[must_use]
-#[inline]
-pub fn estimate() -> Instant {
-    ESTIMATOR.with(|clock| clock.borrow().recent()).unwrap_or_else(synchronise)
-}
-
-#[cold]
-fn synchronise() -> Instant {
-    ESTIMATOR.with_borrow_mut(TscClock::synchronise)
 }

@@ -187,14 +187,6 @@ mod tests {
     }
 
     #[test]
-    fn estimate_is_never_early_by_more_than_its_error() {
-        let end = clock::instant() + FIRST_CALIBRATION * 3;
-        while let Some(before) = Some(clock::instant()).filter(|now| *now < end) {
-            assert!(clock::estimate() + clock::ESTIMATE_ERROR_MAX >= before);
-        }
-    }
-
-    #[test]
     fn both_clocks_agree() {
         let mut clock = TscClock::new();
         std::thread::sleep(FIRST_CALIBRATION * 2);

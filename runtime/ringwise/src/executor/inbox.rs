@@ -2,7 +2,8 @@
 //!
 //! The waker of a task holds only the id of its inbox, which other threads look up in a table of the process.
 
-use super::run_queue::Woken;
+use machine::ConnId;
+use machine::id::Key;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,6 +34,17 @@ pub(super) struct Inbox {
     has_arrivals: AtomicBool,
     /// Wakes the core itself, which may be asleep.
     core: Waker,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Woken {
+    Task(Key),
+    /// A task that belongs to a group.
+    Grouped(Key),
+    /// A task has work for this connection of the executor's user.
+    Connection(ConnId),
+    /// A blob that counted towards the buffers of this stream has been dropped.
+    Buffers(ConnId),
 }
 
 #[derive(Clone, Copy)]

@@ -16,7 +16,7 @@ use super::task::{Name, Role, Task};
 use super::timers::Timers;
 use super::udp::UdpQueue;
 use machine::{ConnId, Context, CoreId, Instant, Now, Rng, RuntimeStatus, ShardInfo, Ticket, WorkError};
-use reactor::clock;
+use reactor::{clock, fast_clock};
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -243,7 +243,7 @@ impl LocalCore {
     /// Unlike [`now`](Self::now), this time includes the work of the current poll. It is exact to a few microseconds.
     #[inline]
     pub(crate) fn read_clock(&self) -> Instant {
-        if self.is_simulated { self.now().at + sim::host::timer_lead() } else { clock::estimate() }
+        if self.is_simulated { self.now().at + sim::host::timer_lead() } else { fast_clock::estimate() }
     }
 
     /// Returns a number that is unique on this core.

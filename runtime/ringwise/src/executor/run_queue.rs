@@ -4,7 +4,7 @@
 //! a needless poll of the next task in that slot.
 
 use super::entered::Entered;
-use super::inbox::{Arrival, Inbox};
+use super::inbox::{Arrival, Inbox, Woken};
 use machine::id::Key;
 use machine::{ConnId, Rng};
 use reactor::{WakeByNumber, number_waker};
@@ -22,17 +22,6 @@ const BUSY_TURN_PERIOD: u64 = 8;
 
 thread_local! {
     static RUNNING: RefCell<Option<Rc<RunQueue>>> = const { RefCell::new(None) };
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Woken {
-    Task(Key),
-    /// A task that belongs to a group.
-    Grouped(Key),
-    /// A task has work for this connection of the executor's user.
-    Connection(ConnId),
-    /// A blob that counted towards the buffers of this stream has been dropped.
-    Buffers(ConnId),
 }
 
 pub(super) struct RunQueue {

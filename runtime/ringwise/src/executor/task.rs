@@ -1,7 +1,7 @@
 //! A task: its future, its part in a shutdown, and the name under which the log reports it.
 
 use super::group::Group;
-use super::run_queue::Woken;
+use super::inbox::Woken;
 use machine::id::Key;
 use std::fmt::{self, Display};
 use std::panic::Location;

@@ -3,7 +3,8 @@
 
 use super::cooperation;
 use super::group::Group;
-use super::run_queue::{RunQueue, Woken};
+use super::inbox::Woken;
+use super::run_queue::RunQueue;
 use super::task::{Role, Task, log_failure};
 use machine::id::Key;
 use machine::{Instant, Slab, catch_panic};

@@ -2,7 +2,7 @@
 
 use super::instant::Instant;
 use crate::executor::{LocalCore, Timer};
-use reactor::clock;
+use reactor::fast_clock;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,8 +10,10 @@ use std::time::Duration;
 /// Waits for at least this long, counted from the call.
 #[inline]
 pub fn sleep(duration: Duration) -> Sleep {
-    let now = LocalCore::simulated_time()
-        .map_or_else(|| clock::estimate() + clock::ESTIMATE_ERROR_MAX, |now| now + sim::host::timer_lead());
+    let now = LocalCore::simulated_time().map_or_else(
+        || fast_clock::estimate() + fast_clock::ESTIMATE_ERROR_MAX,
+        |now| now + sim::host::timer_lead(),
+    );
     Sleep { deadline: None, timer: Timer::new(now + duration) }
 }
 

@@ -15,6 +15,8 @@ use std::panic::{self, AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Once;
 
+pub(super) type Runner<'a> = dyn FnMut(Attempt) -> Outcome + 'a;
+
 thread_local! {
     /// Whether this thread repeats a run, whose panic has been printed already.
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };

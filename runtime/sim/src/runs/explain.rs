@@ -1,7 +1,6 @@
 //! Reports a failed seed: confirms it by a second run, [shrinks](super::shrink) its faults, and prints the story of the smallest failure.
 
-use super::attempt::{Attempt, Outcome, install_panic_hook};
-use super::search::Runner;
+use super::attempt::{Attempt, Outcome, Runner, install_panic_hook};
 use super::shrink::shrink;
 use crate::sandbox::{Output, install_logger};
 use crate::seeds;

@@ -1,6 +1,6 @@
 //! Tries the seeds of a test until one fails. Several threads may share a search. It reports the lowest failing seed, as one thread would.
 
-use super::attempt::{Attempt, Outcome};
+use super::attempt::{Attempt, Outcome, Runner};
 use super::explain::{CAUSES_OF_NONDETERMINISM, explain};
 use crate::sandbox::{Output, install_logger};
 use crate::seeds;
@@ -8,8 +8,6 @@ use core::ops::Range;
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
 use std::sync::{Mutex, MutexGuard};
-
-pub(super) type Runner<'a> = dyn FnMut(Attempt) -> Outcome + 'a;
 
 pub(super) struct Search {
     /// The seed that runs twice.

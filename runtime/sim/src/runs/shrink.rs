@@ -3,8 +3,7 @@
 //! Removing a fault changes the timing of everything after it, so the failure often vanishes even if the fault was not its cause. When no
 //! removal keeps the failure, the search therefore tries the largest removals again with other timings.
 
-use super::attempt::{Attempt, Outcome};
-use super::search::Runner;
+use super::attempt::{Attempt, Outcome, Runner};
 use crate::faults::{FaultId, Selection};
 use crate::sandbox::Output;
 use std::collections::BTreeSet;

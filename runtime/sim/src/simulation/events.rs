@@ -2,11 +2,12 @@
 //! process carries the generation for which it was scheduled, and is ignored if that run of the process has ended.
 
 use super::Simulation;
-use super::node_faults::AimedCrash;
+use crate::faults::FaultId;
 use crate::net::Owner;
 use crate::sandbox::Deferred;
 use crate::timer_waker::WokenTimer;
 use crate::udp::SocketKey;
+use core::time::Duration;
 use machine::id::Key;
 use machine::udp::{Datagram, UdpEvent};
 use machine::{
@@ -14,6 +15,16 @@ use machine::{
     Work,
 };
 use std::net::SocketAddr;
+
+/// A crash that comes just after a request to the disk. Recoveries, commits and compactions are too brief for a random time to hit them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AimedCrash {
+    pub(super) fault: FaultId,
+    pub(super) requests_left: u64,
+    /// Whether writes count too. Otherwise, only the creation, renaming and removal of files do.
+    pub(super) counts_writes: bool,
+    pub(super) downtime: Duration,
+}
 
 /// A node and its generation, which together identify one run of its process.
 pub(super) type Generation = (NodeId, u64);

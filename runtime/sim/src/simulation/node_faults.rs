@@ -5,7 +5,7 @@
 //! details. Leaving out one fault then changes no other.
 
 use super::Simulation;
-use super::events::{Event, NodeEvent};
+use super::events::{AimedCrash, Event, NodeEvent};
 use crate::Faults;
 use crate::faults::{FaultId, Kind};
 use crate::trace::NoteKind;
@@ -29,16 +29,6 @@ enum NodeFault {
     AimCrash,
     HangDisk,
     Corrupt,
-}
-
-/// A crash that comes just after a request to the disk. Recoveries, commits and compactions are too brief for a random time to hit them.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AimedCrash {
-    fault: FaultId,
-    requests_left: u64,
-    /// Whether writes count too. Otherwise, only the creation, renaming and removal of files do.
-    counts_writes: bool,
-    downtime: Duration,
 }
 
 /// A flapping link is cut and repaired this many times. The time from one cut or repair to the next is at most `FLAP_MAX`.

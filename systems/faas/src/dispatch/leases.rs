@@ -67,6 +67,11 @@ impl Dispatcher {
         self.notify_owner(owner, conn, LeaseEvent::Result(result), cx);
     }
 
+    /// Returns the number of slow tasks on this core's workers.
+    pub(crate) fn slow_tasks(&self) -> usize {
+        self.workers.values().flat_map(|worker| worker.leases()).filter(|lease| lease.is_slow).count()
+    }
+
     /// Runs after each event, and handles the deadlines of workers and leases. Returns when to call this again.
     pub(crate) fn poll_leases(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         let due = [
@@ -74,7 +79,12 @@ impl Dispatcher {
             self.lose_disconnected(cx),
             self.hand_off(cx),
             self.report_starts(cx),
-            self.report_slow_tasks(cx.now()),
+            self.slow_tasks.report(
+                &mut self.workers,
+                &mut self.store,
+                self.config.limits.slow_task_time,
+                cx.now(),
+            ),
             self.urgent.publish_at.filter(|at| *at > cx.now()),
             self.confirmations.poll(cx),
             self.store.poll_reservations(self.shutdown_by.is_some(), cx),

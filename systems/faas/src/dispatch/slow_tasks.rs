@@ -2,36 +2,44 @@
 //!
 //! A task is logged when it has run for `Limits::slow_task_time`, and again each time that its run time has doubled.
 
-use super::Dispatcher;
-use machine::Instant;
+use super::worker_registry::Worker;
+use crate::persistence::Store;
+use core::time::Duration;
+use machine::{ConnId, Instant};
+use std::collections::BTreeMap;
 
-impl Dispatcher {
+#[derive(Debug, Default)]
+pub(super) struct SlowTasks {
+    check_at: Option<Instant>,
+}
+
+impl SlowTasks {
     /// Logs the tasks that are due. Returns when to call this again.
-    pub(super) fn report_slow_tasks(&mut self, now: Instant) -> Option<Instant> {
-        let threshold = self.config.limits.slow_task_time;
-        if threshold.is_zero() || !self.is_busy() {
-            self.slow_check_at = None;
-        } else if *self.slow_check_at.get_or_insert(now + threshold) <= now {
+    pub(super) fn report(
+        &mut self,
+        workers: &mut BTreeMap<ConnId, Worker>,
+        store: &mut Store,
+        threshold: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
+        if threshold.is_zero() || workers.values().all(|worker| worker.tasks() == 0) {
+            self.check_at = None;
+        } else if *self.check_at.get_or_insert(now + threshold) <= now {
             let mut next = now + threshold;
-            for worker in self.workers.values_mut() {
+            for worker in workers.values_mut() {
                 let Some(id) = worker.info.as_ref().map(|info| info.id) else { continue };
                 for (attempt, lease) in worker.leases_mut() {
                     let due = *lease.slow_at.get_or_insert(lease.since + threshold);
                     if due <= now {
-                        let name = lease.function.map_or("", |function| self.store.functions.name(function));
-                        self.store.failure_log.slow(attempt.task, name, id, now - lease.since);
+                        let name = lease.function.map_or("", |function| store.functions.name(function));
+                        store.failure_log.slow(attempt.task, name, id, now - lease.since);
                         (lease.is_slow, lease.slow_at) = (true, Some(now + (now - lease.since)));
                     }
                     next = lease.slow_at.map_or(next, |at| at.min(next));
                 }
             }
-            self.slow_check_at = Some(next);
+            self.check_at = Some(next);
         }
-        self.slow_check_at
-    }
-
-    /// Returns the number of slow tasks on this core's workers.
-    pub(crate) fn slow_tasks(&self) -> usize {
-        self.workers.values().flat_map(|worker| worker.leases()).filter(|lease| lease.is_slow).count()
+        self.check_at
     }
 }

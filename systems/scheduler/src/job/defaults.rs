@@ -4,17 +4,14 @@
 //! three limits and a private directory, like every job that release 0.1.6 or an earlier one has stored. A node of such a release ignores
 //! the option. The numbers are therefore chosen so that it runs the job with as few limits as it can.
 
+use super::spec::{CPU, EARLIER_MEMORY_MB};
 use super::{JobOptions, JobSpec, Size};
 use core::time::Duration;
 use serde_json::{Map, Value, json};
 
 const UNSET: &str = "unset";
 
-/// The CPUs that a submitted job or the element of an array reserves by default.
-pub(super) const CPU: f64 = 1.0;
-
-/// The limits, in MiB and seconds, that releases up to 0.1.6 gave to a job without its own.
-pub(super) const EARLIER_MEMORY_MB: f64 = 128.0;
+/// The time limit that releases up to 0.1.6 gave to a job without its own.
 const EARLIER_TIMEOUT_S: u64 = 60;
 
 /// A job without a time limit counts as long after this time.

@@ -3,10 +3,15 @@
 //! A specification arrives as untrusted JSON and is then replicated, stored and sent to a worker. It is validated once, here, and every
 //! field has a size limit.
 
-use super::defaults;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The CPUs that a submitted job or the element of an array reserves by default.
+pub(super) const CPU: f64 = 1.0;
+
+/// The memory limit that releases up to 0.1.6 gave to a job without its own.
+pub(super) const EARLIER_MEMORY_MB: f64 = 128.0;
 
 /// The maximum combined size of the program, its arguments and its environment, in bytes.
 /// Linux guarantees 128 KiB for them together, and the remaining 16 KiB are left for secrets.
@@ -92,8 +97,8 @@ impl Default for JobJson {
             stdin: String::new(),
             env: BTreeMap::new(),
             timeout_s: TIMEOUT_MAX.as_secs_f64(),
-            cpu: defaults::CPU,
-            memory_mb: defaults::EARLIER_MEMORY_MB,
+            cpu: CPU,
+            memory_mb: EARLIER_MEMORY_MB,
             at_most_once: false,
         }
     }

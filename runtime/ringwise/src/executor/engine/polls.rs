@@ -6,12 +6,12 @@
 use super::Executor;
 use crate::executor::budget::{Budget, POLLS_TIME_MAX, QUIET_TURN_TIME};
 use crate::executor::cooperation;
-use crate::executor::run_queue::Woken;
+use crate::executor::inbox::Woken;
 use crate::executor::task::Role;
 use crate::executor::user::User;
 use machine::id::Key;
 use machine::{Context, Instant, RuntimeRequests as _};
-use reactor::clock;
+use reactor::fast_clock;
 use std::time::Duration;
 
 /// A poll that has taken less time than this has not computed much.
@@ -37,7 +37,7 @@ impl Executor {
 
     /// Continues the work that earlier turns of a real core have left. In a turn with other work, it takes at most as long as that did.
     pub(super) fn run_backlog(&mut self, turn_began: Instant, user: &mut impl User, cx: &mut impl Context) {
-        self.clock.now = clock::estimate();
+        self.clock.now = fast_clock::estimate();
         let (time, resumable) = if self.polls == self.polls_before_turn {
             self.budget = Budget::QUIET;
             (QUIET_TURN_TIME, usize::MAX)
@@ -102,7 +102,7 @@ impl Executor {
         let (clock, is_simulated) = (&mut self.clock, self.core.is_simulated);
         let has_ended = self.tasks.poll(key, clock.now, |task| {
             if !is_simulated {
-                let began = std::mem::replace(&mut clock.now, clock::estimate());
+                let began = std::mem::replace(&mut clock.now, fast_clock::estimate());
                 task.is_quick = task.group.is_none() && clock.now.nanos_since(began) < QUICK_POLL_NANOS_MAX;
             }
             if is_simulated || clock.now.nanos_since(clock.named_at.max(cx.now())) >= UNNAMED_NANOS_MAX {

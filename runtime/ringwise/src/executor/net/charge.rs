@@ -1,7 +1,7 @@
 //! Counts a stream's unread input, and the blobs that its task has taken or written, towards the app's buffer budget.
 
 use crate::executor::inbox::Inbox;
-use crate::executor::run_queue::Woken;
+use crate::executor::inbox::Woken;
 use machine::{Blob, ConnId, Context};
 use std::mem::replace;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
