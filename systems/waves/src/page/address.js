@@ -7,7 +7,6 @@
  * @property {[a: number, b: number, cut: number][]} links
  */
 
-/* exported wave_address */
 const wave_address = (() => {
   /**
    * Returns the FNV-1a hash of a wave's messages and its network. It differs if a link is opened for another network, if a
@@ -36,3 +35,5 @@ const wave_address = (() => {
 
   return { checksum, write, read };
 })();
+
+Object.assign(globalThis, { wave_address });
