@@ -221,3 +221,13 @@ def test_command_line_lists_and_edits_schedules(tmp_path):
     ]:
         assert faas(*words).startswith("2 ")
         assert message in faas(*words)
+
+
+def test_one_off_schedule_runs_although_its_previous_task_is_still_queued(stores, tmp_path):
+    site = Site(tmp_path, stores.new_durable())
+    site.worker(SCHEDULES=EVERY_INTERVAL)
+    submitted = {None}
+    for _ in range(2):
+        site.schedules.set("once", ringwise.schedules.clocked(now()), TICK, ["once"], queue="without workers")
+        until(lambda: site.schedules.get("once").last_task_id not in submitted, "the occurrence to be submitted")
+        submitted.add(site.schedules.get("once").last_task_id)

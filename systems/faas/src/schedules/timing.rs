@@ -34,7 +34,7 @@ pub(crate) struct Times {
     rule: Rule,
     starts_ms: u64,
     expires_ms: u64,
-    is_one_off: bool,
+    pub is_one_off: bool,
 }
 
 impl Timing {

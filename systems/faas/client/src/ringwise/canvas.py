@@ -237,6 +237,11 @@ class chain(_Workflow):
 class group(_Workflow):
     """Runs tasks in parallel. The result is the list of their results."""
 
+    def _add_to(self, plan: _Plan, inputs: list[str]) -> Any:
+        if self.options.get("link"):
+            raise TypeError("a group cannot have a link: use chord(group, callback), or link each of its tasks")
+        return super()._add_to(plan, inputs)
+
     def _add_calls(self, plan: _Plan, inputs: list[str], options: dict[str, Any]) -> Any:
         result = GroupResult(str(options.pop("task_id", None) or uuid.uuid4()))
         for index, member in enumerate(self.tasks):

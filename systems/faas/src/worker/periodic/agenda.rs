@@ -139,10 +139,12 @@ impl Agenda {
     /// Returns the occurrence of a schedule that is due now.
     pub(super) fn occurrence(&self, name: &str) -> Option<Occurrence> {
         let entry = self.entries.get(name).filter(|entry| entry.may_occur(self.is_stored))?;
-        let at_ms =
-            entry.times()?.upcoming(entry.handled_ms, self.now_ms).filter(|at_ms| *at_ms <= self.now_ms)?;
+        let times = entry.times()?;
+        let at_ms = times.upcoming(entry.handled_ms, self.now_ms).filter(|at_ms| *at_ms <= self.now_ms)?;
         let request = self.code.request(name, entry.declared.as_ref(), &entry.record);
-        Some(Occurrence { at_ms, previous_ms: entry.record.last_run_ms, request })
+        // A one-off schedule builds no backlog, and no later occurrence would make up for it.
+        let previous_ms = entry.record.last_run_ms.filter(|_| !times.is_one_off);
+        Some(Occurrence { at_ms, previous_ms, request })
     }
 
     /// Records that this worker is done with an occurrence, and returns the number of consecutive failures.
