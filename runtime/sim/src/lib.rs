@@ -65,6 +65,6 @@ pub use simulation::{DiskImage, Listener, Simulation};
 pub mod host {
     pub use crate::sandbox::{
         adopt_library, after_blocking, blocked_time, capture_log, fault_point, link, outside, sometimes,
-        timer_lead,
+        timer_lead, unwatched,
     };
 }

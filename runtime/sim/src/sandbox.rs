@@ -233,6 +233,14 @@ pub fn outside<R>(code: impl FnOnce() -> R) -> R {
     code()
 }
 
+/// Runs slow code of the runtime, which the watchdog must not take for an endless loop.
+pub fn unwatched<R>(code: impl FnOnce() -> R) -> R {
+    let Some(sandbox) = VISIT.get().and_then(|_| current()) else { return code() };
+    sandbox.pulse.end();
+    let _restore = Restore(|| sandbox.pulse.begin(sandbox.visits.get()));
+    code()
+}
+
 /// Returns the time for which the current code of a node has slept or computed, which its clocks must include.
 #[must_use]
 pub fn blocked_time() -> Duration {
@@ -305,17 +313,14 @@ fn report_escape(describe: impl FnOnce() -> String) -> bool {
     let Some(sandbox) = VISIT.get().and_then(|_| current()).filter(|sandbox| !sandbox.allows_escapes) else {
         return false;
     };
-    // Reading the program's symbols may take long, which the watchdog must not take for an endless loop.
-    sandbox.pulse.end();
-    outside(|| {
-        sandbox.escape.borrow_mut().get_or_insert_with(|| {
-            let (node, action) = (sandbox.node_name.borrow(), describe());
-            format!(
-                "code on {node} escapes from the simulation: it {action}, or set `allow_escapes = true`.\n{}",
-                callers()
-            )
-        });
-    });
+    if sandbox.escape.borrow().is_none() {
+        // Reading the program's symbols may take long.
+        let callers = unwatched(|| outside(callers));
+        let (node, action) = (sandbox.node_name.borrow(), outside(describe));
+        sandbox.escape.replace(Some(format!(
+            "code on {node} escapes from the simulation: it {action}, or set `allow_escapes = true`.\n{callers}"
+        )));
+    }
     true
 }
 

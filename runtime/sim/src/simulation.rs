@@ -101,6 +101,8 @@ pub struct Simulation<S: Service> {
     restarts_nodes: bool,
     /// The end of the latest pause or random outage, which may delay a shutdown.
     disturbed_until: Instant,
+    /// Whether a node has lost power during a connection. Its peer gets no reset, and may wait for it forever.
+    has_abandoned_wire: bool,
     sandbox: Option<Rc<Sandbox>>,
     /// The node whose code has run last.
     visited: NodeId,
@@ -306,6 +308,7 @@ impl<S: Service> Simulation<S> {
             ledger,
             restarts_nodes,
             disturbed_until: Instant::ZERO,
+            has_abandoned_wire: false,
             sandbox,
             visited: NodeId(0),
             list_work: |_, _| String::new(),

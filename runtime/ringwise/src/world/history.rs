@@ -119,7 +119,8 @@ impl<Op: Debug + PartialEq, Out: Debug + PartialEq> History<Op, Out> {
         };
         let are_equal = |one: usize, other: usize| operations[one].operation == operations[other].operation;
         for events in by_key.into_values() {
-            if let Err(violation) = linearizability::check(&events, initial.clone(), step, are_equal) {
+            let check = || linearizability::check(&events, initial.clone(), step, are_equal);
+            if let Err(violation) = sim::host::unwatched(check) {
                 let began =
                     events[..violation.position].iter().filter(|event| matches!(event, Event::Begins(_)));
                 let lines = Vec::from_iter(began.map(|event| format!("\n  {}", operations[event.index()])));

@@ -94,9 +94,15 @@ impl Attempt {
             trace: core::mem::take(&mut simulation.trace),
             node_names: simulation.node_names().into_iter().map(String::from).collect(),
             faults: core::mem::take(&mut ledger.borrow_mut().injected),
-            reached: sandbox.map(|sandbox| sandbox.take_reached()).unwrap_or_default(),
+            reached: sandbox.as_ref().map(|sandbox| sandbox.take_reached()).unwrap_or_default(),
         };
-        drop(simulation);
+        // The destructors of unfinished tasks must not reach the real machine either.
+        if let Some(sandbox) = &sandbox {
+            let now = machine::Now { at: simulation.now(), wall: machine::WallTime::from_micros(0) };
+            sandbox.surround(|| sandbox.enter(now, || drop(simulation)));
+        } else {
+            drop(simulation);
+        }
         IS_QUIET.set(was_quiet);
         outcome
     }

@@ -116,6 +116,7 @@ impl<S: Service> Simulation<S> {
             (true, _) if wire.nodes.is_some() => {
                 wire.ends[side] = Owner::Closed;
                 wire.is_abandoned = true;
+                self.has_abandoned_wire = true;
                 wire.flows[side].waiting.clear();
                 wire.flows[side].fin_sent = true;
                 wire.flows[1 - side].arrived.clear();

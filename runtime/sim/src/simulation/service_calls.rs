@@ -115,6 +115,9 @@ impl<S: Service> Simulation<S> {
         };
         let is_delayed = self.disturbed_until > began
             || found.is_disk_hung
+            || found.disk_full
+            || found.full_until > began
+            || self.has_abandoned_wire
             || self.links.directions.values().any(|link| link.cut);
         if self.setup.checks.fails_on_late_shutdown
             && self.failures.is_none()

@@ -237,6 +237,7 @@ impl<S: Service> Simulation<S> {
     pub fn set_disk_hung(&mut self, node: NodeId, is_hung: bool) {
         self.note(None, if is_hung { "disk hung" } else { "disk resumed" }, u64::from(node.0), 0);
         self.node_mut(node).is_disk_hung = is_hung;
+        self.disturbed_until = self.disturbed_until.max(self.time);
     }
 
     /// Returns a copy of the disk of a node that is down.

@@ -52,7 +52,7 @@ pub(super) fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Opti
 pub(super) fn node_json(node: &Node, shutdown: Shutdown, engine: &Engine) -> serde_json::Value {
     let static_node = match node.limits().md5_share {
         Some(share) => Some((share.node.0, usize::from(share.count.get()))),
-        None => (!node.config.nodes.is_empty()).then(|| (node.shard.node.0, node.config.nodes.len())),
+        None => (!node.config.nodes.is_empty()).then_some((node.shard.node.0, node.config.nodes.len())),
     };
     json!({
         "address": node.config.network.resp,

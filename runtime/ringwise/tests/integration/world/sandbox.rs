@@ -47,6 +47,24 @@ fn check_escape(expected: &str, code: impl Fn() + Clone + Send + 'static) {
 }
 
 #[test]
+fn the_destructor_of_an_unfinished_task_changes_no_real_file() {
+    struct Writer;
+    impl Drop for Writer {
+        fn drop(&mut self) {
+            let _ = fs::write(real_path("destructor"), "apples");
+        }
+    }
+    world::run(world::seeds(1), async |world| {
+        world.node("server", async || {
+            let _writer = Writer;
+            std::future::pending::<()>().await;
+        });
+        sleep(SECOND).await;
+    });
+    assert!(!real_path("destructor").exists());
+}
+
+#[test]
 fn a_change_of_a_real_file_fails_the_test() {
     let (old, new) = (real_path("old"), real_path("new"));
     let file = Arc::new(fs::File::create(&old).unwrap());
