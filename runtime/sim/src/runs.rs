@@ -161,7 +161,7 @@ impl Runs {
         self.run_here(&|| config.clone(), &mut test);
     }
 
-    /// Like [`run`](Self::run), but a generic caller must [link](crate::host::link) the interception.
+    /// Like [`run`](Self::run), but a generic caller must [link] the interception.
     #[doc(hidden)]
     pub fn run_here<S: Service>(
         self,

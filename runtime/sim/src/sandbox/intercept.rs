@@ -268,7 +268,7 @@ pub(super) fn end_process(status: c_int) -> ! {
 }
 
 /// Calls `code` on a thread that `std` has not started. The test harness does not capture the output of that thread and of those that it
-/// starts, so the output reaches [`write`].
+/// starts, so the output reaches [`write()`].
 pub(crate) fn on_bare_thread<R: Send>(code: impl FnOnce() -> R + Send) -> R {
     extern "C" fn start(call: Opaque) -> Opaque {
         // SAFETY: The argument is the closure below, whose owner waits for this thread.
