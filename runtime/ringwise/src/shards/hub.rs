@@ -180,10 +180,8 @@ impl Hub {
         }
     }
 
-    /// Returns whether more calls are queued than the lanes allow. Only the calls of cores can exceed that bound.
-    fn has_excess_calls(&self, own: CoreId) -> bool {
-        let queued = self.arrived.borrow().len() + self.lanes[own.index()].borrow().queued_calls();
-        queued > self.lanes.len() * UNSTARTED_CALLS_MAX
+    fn queued_calls(&self, own: CoreId) -> usize {
+        self.arrived.borrow().len() + self.lanes[own.index()].borrow().queued_calls()
     }
 
     /// Returns the next call of this core or of another. The dispatcher alternates between the two, so that neither can starve.
@@ -212,6 +210,7 @@ async fn dispatch() {
     let core = LocalCore::current();
     let hub = Hub::of(&core);
     loop {
+        let queued_before = hub.queued_calls(core.shard.core);
         // A dispatcher often finds that the callers have started all calls, and then needs no clock.
         let mut deadline = None;
         for count in 1..=DISPATCHED_MAX {
@@ -224,8 +223,10 @@ async fn dispatch() {
                 break;
             }
         }
-        // Without a yield, the core takes no further input, and its queue of messages makes the other cores stop too.
-        if !hub.has_excess_calls(core.shard.core) {
+        // Only the calls of cores can exceed the bound of the lanes. Without a yield, the core then takes no further input, and its queue of
+        // messages makes the other cores stop too. Calls that keep making further calls must not have that effect.
+        let queued = hub.queued_calls(core.shard.core);
+        if queued <= hub.lanes.len() * UNSTARTED_CALLS_MAX || queued >= queued_before {
             yield_now().await;
         }
     }

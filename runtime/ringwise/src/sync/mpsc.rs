@@ -81,6 +81,7 @@ struct State<T> {
     room: Permits,
     capacity: usize,
     senders: usize,
+    has_receiver: bool,
     receiver: Option<Waker>,
     awaiting_close: Waiters,
 }
@@ -94,6 +95,7 @@ struct State<T> {
 pub fn channel<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity > 0, "the capacity of a channel must not be 0");
     let state = Arc::new(Lock::new(State {
+        has_receiver: true,
         values: VecDeque::new(),
         room: Permits::new(capacity),
         capacity,
@@ -262,9 +264,15 @@ impl<T> Receiver<T> {
 }
 
 impl<T> Permit<'_, T> {
-    /// Sends a value without waiting, even if the receiver has been closed meanwhile.
+    /// Sends a value without waiting, even if the receiver has been closed meanwhile. If it has been dropped, the value is dropped too.
     pub fn send(self, value: T) {
-        update(mem::ManuallyDrop::new(self).0, |state, wakers| state.push(value, wakers));
+        let _unsent = update(mem::ManuallyDrop::new(self).0, |state, wakers| {
+            if !state.has_receiver {
+                return Some(value);
+            }
+            state.push(value, wakers);
+            None
+        });
     }
 }
 
@@ -318,6 +326,7 @@ impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         let _values = update(&self.0, |state, wakers| {
             state.close(wakers);
+            state.has_receiver = false;
             wakers.discard(state.receiver.take());
             mem::take(&mut state.values)
         });

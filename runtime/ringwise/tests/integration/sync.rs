@@ -222,3 +222,13 @@ async fn waker_may_outlive_its_task_and_its_runtime() {
     });
     assert_eq!((waking.await.unwrap(), successor.await.unwrap()), (Ok(()), Ok(7)));
 }
+
+#[ringwise::test]
+async fn a_permit_drops_its_value_if_the_receiver_has_gone() {
+    let (requests, receiver) = mpsc::channel(1);
+    let permit = requests.reserve().await.unwrap();
+    drop(receiver);
+    let (reply, replied) = oneshot::channel::<()>();
+    permit.send(reply);
+    assert!(matches!(poll_once(replied), Poll::Ready(Err(_))));
+}
