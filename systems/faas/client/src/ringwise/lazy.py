@@ -5,7 +5,9 @@ cloudpickle omits the annotations of a class unless they have been evaluated, an
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import importlib
 import sys
 import types
 import typing
@@ -30,9 +32,16 @@ def evaluated(function: types.FunctionType) -> types.FunctionType:
     """Performs the lazy imports that a function uses, and returns it or a copy with evaluated annotations."""
     scope = function.__globals__
     if _LAZY_IMPORT:
-        for name in cloudpickle.cloudpickle._extract_code_globals(function.__code__):
+        names = cloudpickle.cloudpickle._extract_code_globals(function.__code__)
+        for name in names:
             if type(scope.get(name)) is _LAZY_IMPORT:
                 scope[name] = scope[name].resolve()
+        # Resolving `lazy import a.b` imports only `a`, and cloudpickle tells the worker only of imported submodules.
+        for module in list(vars(sys)["lazy_modules"]):
+            package = module.partition(".")[0]
+            if package in names and type(scope.get(package)) is types.ModuleType:
+                with contextlib.suppress(ImportError):  # The name may be that of an attribute.
+                    importlib.import_module(module)
     if (annotations := annotations_of(function)) is None:
         return function
     copy = types.FunctionType(function.__code__, scope, None, function.__defaults__, function.__closure__)
