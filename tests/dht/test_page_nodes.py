@@ -6,6 +6,7 @@ from support.programs import DHT
 from support.timeouts import QUICK_ELECTIONS
 
 from dht.cluster.replicas import Cluster
+from dht.server import Server
 from dht.test_static_nodes import table
 
 
@@ -16,12 +17,13 @@ def browser():
         yield browser
 
 
-def test_a_standalone_server_shows_its_address_and_no_hops(server, browser):
-    browser.ask("Page.navigate", url=f"http://{server.keys['metrics']}/")
-    shows(browser, "#node", f"Standalone server at {server.keys['resp']}")
-    shows(browser, "#service", "serves requests")
-    assert browser.value("document.getElementById('hop').textContent") == "\N{EN DASH}"
-    browser.picture("dht-standalone.png")
+def test_a_server_with_one_core_shows_its_address_and_no_hops(browser):
+    with Server("--cores", "0") as server:
+        browser.ask("Page.navigate", url=f"http://{server.keys['metrics']}/")
+        shows(browser, "#node", f"Standalone server at {server.keys['resp']}")
+        shows(browser, "#service", "serves requests")
+        assert browser.value("document.getElementById('hop').textContent") == "\N{EN DASH}"
+        browser.picture("dht-standalone.png")
 
 
 @pytest.mark.parametrize("placement", ["md5-mod", "ring"])

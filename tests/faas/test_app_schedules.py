@@ -228,6 +228,6 @@ def test_one_off_schedule_runs_although_its_previous_task_is_still_queued(stores
     site.worker(SCHEDULES=EVERY_INTERVAL)
     submitted = {None}
     for _ in range(2):
-        site.schedules.set("once", ringwise.schedules.clocked(now()), TICK, ["once"], queue="without workers")
+        site.schedules.set("once", ringwise.schedules.clocked(now()), TICK, ["once"], queue="unserved")
         until(lambda: site.schedules.get("once").last_task_id not in submitted, "the occurrence to be submitted")
         submitted.add(site.schedules.get("once").last_task_id)

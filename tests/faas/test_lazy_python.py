@@ -44,6 +44,7 @@ def lazy_imports(): return Fraction(1, 2), xml.dom.minidom.parseString("<a/>").d
 functions = [plain_class, typed_dict, named_tuple, dataclass, unknown_name, aliases, lazy_imports]
 with ringwise.Client(sys.argv[1]) as client:
     futures = [client.submit(lambda function: repr(function()), function) for function in functions]
+    assert client.submit(unknown_name).result() == 8
 # The local calls come last, because they evaluate what is lazy.
 remote = [str(future.exception() or future.result()) for future in futures]
 print(json.dumps([remote, [repr(function()) for function in functions]]))

@@ -56,7 +56,8 @@ def _add(value: Any, used: list[Any], seen: set[int]) -> bool:
     if is_named or id(value) in seen:
         return True
     seen.add(id(value))
-    if value.__dict__ or value.__kwdefaults__ or value.__annotations__:
+    # Reading lazy annotations would evaluate them, which can fail.
+    if value.__dict__ or value.__kwdefaults__ or getattr(value, "__annotate__", None) or value.__annotations__:
         return False
     used.append(value.__code__)
     parts = [value.__globals__.get(name, _MISSING) for name in sorted(names(value.__code__))]
