@@ -126,7 +126,7 @@ def test_a_module_seeds_the_random_numbers_of_later_tasks(public_path):
     ("leak", "retires"),
     [
         ("__import__('socket').socketpair()", False),
-        ("[each := __import__('sqlite3').connect('db'), each.execute('create table a (b)')]", False),
+        ("[each := __import__('sqlite3').connect('.db'), each.execute('create table a (b)')]", False),
         ("open('/etc/passwd')", True),
         ("__import__('threading').Timer(600, print).start()", True),
     ],

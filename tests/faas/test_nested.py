@@ -119,6 +119,7 @@ def test_every_way_of_waiting_works_with_one_slot(faas, client):
     with pytest.raises(ServiceError, match="GET /groups is not available within a task"):
         result(client.submit(lambda: client.groups()))
     modules = [f"ringwise.{file.stem}" for file in ROOT.glob("systems/faas/client/src/ringwise/[a-z]*.py")]
+    modules.remove("ringwise.health_check")  # This plugin of django-health-check runs in the web server.
     assert result(client.submit(lambda: all(map(importlib.import_module, modules))))
     # After many quick calls, the worker sends its slot more tasks before the current one ends. fib(5), which waits
     # for nested tasks, must still finish.
