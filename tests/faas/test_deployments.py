@@ -1,4 +1,4 @@
-"""A deployment of a Django project fails no task, and tasks report when they run another version than the client's."""
+"""A deployment of a Django project fails only tasks that cannot be copied. Others report a different version."""
 
 import re
 
@@ -88,7 +88,8 @@ def test_queued_tasks_survive_a_deployment(public_path, tmp_path, caplog, monkey
     options = "--workers", "1", "--pythonpath", public_path, "--allow-network"
     options += ("--preload", "shop.preload") if is_preloaded else ()
     with serve(*options, mode="local") as faas, Client(faas.base) as client:
-        futures = [client.future(each) for each in queued]
+        *futures, with_lock = [client.future(each) for each in queued]
         results = [each.result(WAIT_SECONDS_MAX) for each in futures]
-        assert results in ([2, True, True, either, 1, 3, "new"] for either in ("old", "new"))
-        assert "shop.jobs" in futures[-1].output and "shop.jobs" in caplog.text
+        assert results in ([2, True, True, either, 1, 3] for either in ("old", "new"))
+        assert "differs from the client's" in str(with_lock.exception(WAIT_SECONDS_MAX))
+        assert "differs from the client's" in caplog.text
