@@ -1,7 +1,9 @@
 import os
 
 INSTALLED_APPS = ["backoffice", "django_celery_beat", "django_celery_results"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3", "OPTIONS": {"timeout": 60}}}
+# In its default mode, SQLite fails at once if a transaction that has read must wait to write.
+options = {"timeout": 60, "transaction_mode": "IMMEDIATE"}
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3", "OPTIONS": options}}
 CACHES = {"default": {"BACKEND": "backoffice.tasks.CountingCache"}}
 TIME_ZONE = "Asia/Tokyo"
 
