@@ -108,8 +108,11 @@ impl Client {
     /// Ends the plan of a request that has ended.
     #[inline]
     pub(super) fn end_plan(&mut self, jobs: &mut Jobs, cx: &mut impl Context) {
-        if let Some(spool) = self.plan.take().and_then(|plan| plan.spool).filter(|spool| spool.file.is_some())
+        if let Some(mut spool) = self.plan.take().and_then(|plan| plan.spool)
+            && spool.file.is_some()
         {
+            // The visitor's next request can arrive before the pool has closed the file.
+            spool.release();
             let discard = move || {
                 drop(spool);
                 Ok(Product::Nothing)

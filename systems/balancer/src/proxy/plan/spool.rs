@@ -136,11 +136,17 @@ impl Spool {
         self.reservation.bytes -= evicted.map_or(0, |entry| entry.bytes);
         evicted.is_none()
     }
+
+    /// Returns this body's space to the budget.
+    pub(crate) fn release(&mut self) {
+        let _ = self.withdraw();
+        self.usage.bytes.fetch_sub(core::mem::take(&mut self.reservation.bytes), Relaxed);
+    }
 }
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        let _ = self.withdraw();
+        self.release();
     }
 }
 
