@@ -281,7 +281,7 @@ FILES_AND_RESPONSES = {
         SITE,
         [
             "path = '/site', redirect = 'https://b.example 301'",
-            "path = '/page', redirect = '/page =/b 302'",
+            "pattern = '^/page/', location = '/b?', respond = 302",
             "pattern = '^/old/(.*)', location = '/b/$1', respond = 301",
             "path = '/ok', body = 'ok'",
             "path = '/gone', respond = 404",

@@ -138,14 +138,15 @@ def curl(authority, url, *options):
     return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False).stdout.split()
 
 
-def test_a_plain_request_is_redirected_to_https_as_by_nginx():
+@pytest.mark.parametrize(("setting", "status"), [("true", "308"), ("301", "301")])
+def test_a_plain_request_is_redirected_to_https_as_by_nginx(setting, status):
     authority, port = Authority(), claim()
     pair = authority.issue("localhost")
-    config = "https-redirect = true\n[app.site]\nREPLICA"
+    config = f"https-redirect = {setting}\n[app.site]\nREPLICA"
     with serving(config, "--tls-port", str(port), *pair.server_options()) as site:
-        theirs = start_nginx(site, f"server {{ LISTEN; return 301 https://$host:{port}$request_uri; }}")
+        theirs = start_nginx(site, f"server {{ LISTEN; return {status} https://$host:{port}$request_uri; }}")
         url = f"https://localhost:{port}/a%20b?c"
-        for (_, plain), status in [(site.balancer.http, "308"), (theirs, "301")]:
+        for _, plain in [site.balancer.http, theirs]:
             assert curl(authority, f"http://localhost:{plain}/a%20b?c") == [status, url]
         assert curl(authority, url) == ["200"]
 

@@ -77,7 +77,7 @@ fn explain_in(config: &Config, stripped: &str, head: &RequestHead<'_>, is_https:
     };
     let mut lines =
         vec![number.map_or_else(|| "route: none matches".into(), |number| format!("route: {number}"))];
-    if config.traffic.redirects_to_https && !is_https {
+    if config.traffic.https_redirect.is_some() && !is_https {
         lines.push("first: a redirect to HTTPS, if the host has a certificate".into());
     }
     lines.extend(guards.iter().filter_map(describe));

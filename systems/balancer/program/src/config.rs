@@ -8,6 +8,7 @@ use super::option_values::{KeyOption, NEVER};
 use super::options::{DEMO_REPLICAS, DriverName, HeaderOptions, Protocol, Serve};
 use super::state::State;
 use super::stop_times::{QUEUE, StopTimes};
+use super::tls::HttpsRedirect;
 use super::tls::replica_address;
 use balancer::{
     AccessLogConfig, AdminConfig, Algorithm, BalancingConfig, ClientIpFrom, Config, Docker, Driver,
@@ -421,8 +422,9 @@ impl Serve {
             ));
         }
         traffic.forwarded_headers = ForwardedHeaders { x_forwarded, forwarded, via };
-        traffic.redirects_to_https = self.redirects_to_https()?;
-        traffic.allows_plain_hosts = self.https_redirect == Some(false) && self.second_port().is_some();
+        traffic.https_redirect = self.https_redirect()?;
+        traffic.allows_plain_hosts =
+            self.https_redirect == Some(HttpsRedirect::Off) && self.second_port().is_some();
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use super::option_values::{
 use super::route_options::RouteKeys;
 use super::rule_options::RuleOptions;
 use super::stop_times::with_drain_help;
+use super::tls::HttpsRedirect;
 use balancer::{
     AccessLogFormat, Algorithm, ClientIpFrom, HashPair, Lifecycle, LogField, Matcher, Route, Sample,
 };
@@ -134,11 +135,16 @@ pub(super) struct Serve {
     pub(super) tls: AcceptOptions,
     #[command(flatten)]
     pub(super) acme: AcmeOptions,
-    /// Redirect plain requests to HTTPS with status 308, for the hosts that have a certificate [default: on with
-    /// --acme-email, otherwise off]
-    #[arg(long, env = "RINGWISE_HTTPS_REDIRECT", value_name = "on|off", hide_possible_values = true,
-          value_parser = clap::builder::BoolishValueParser::new())]
-    pub(super) https_redirect: Option<bool>,
+    /// Redirect plain requests to HTTPS with status 308 (on) or 301, for the hosts that have a certificate [default: on
+    /// with --acme-email, otherwise off]
+    #[arg(
+        long,
+        env = "RINGWISE_HTTPS_REDIRECT",
+        value_name = "on|off|301",
+        hide_possible_values = true,
+        ignore_case = true
+    )]
+    pub(super) https_redirect: Option<HttpsRedirect>,
     /// Hide the balancer's tokens, private keys and saved versions from processes that run as its user, if the machine allows it
     #[arg(long, env = "RINGWISE_HIDE_KEYS", default_value = "on", action = ArgAction::Set, value_name = "on|off",
           hide_possible_values = true, value_parser = clap::builder::BoolishValueParser::new())]

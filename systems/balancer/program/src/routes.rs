@@ -183,7 +183,7 @@ impl RouteSection {
         let Self { place, keys, matcher, args } = self;
         let mut config = app.clone();
         config.timeouts = args.timeouts(&app.replicas.driver);
-        config.traffic.redirects_to_https = args.redirects_to_https()?;
+        config.traffic.https_redirect = args.https_redirect()?;
         config.rules = args.rules.load(app.rules.cookie.is_some())?;
         let replicas = if keys.app.is_some() { Replicas::Http } else { replicas };
         let mut handling =

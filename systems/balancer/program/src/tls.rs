@@ -20,6 +20,27 @@ const HTTPS_PORT: u16 = 443;
 
 const SOCKET_PATH_MAX: usize = 107;
 
+/// The value of `--https-redirect`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum HttpsRedirect {
+    #[value(aliases = ["true", "yes", "y", "t", "1", "308"])]
+    On,
+    #[value(aliases = ["false", "no", "n", "f", "0"])]
+    Off,
+    #[value(name = "301")]
+    MovedPermanently,
+}
+
+impl HttpsRedirect {
+    fn status(self) -> Option<u16> {
+        match self {
+            Self::On => Some(308),
+            Self::Off => None,
+            Self::MovedPermanently => Some(301),
+        }
+    }
+}
+
 impl Serve {
     /// Returns `--port` or its default, or `None` for `--port none`.
     pub(super) fn port(&self) -> Option<u16> {
@@ -46,13 +67,15 @@ impl Serve {
         self.tls.has_tls() || self.acme.is_enabled()
     }
 
-    pub(super) fn redirects_to_https(&self) -> Result<bool, ExitError> {
-        if self.https_redirect == Some(true) && self.second_port().is_none() {
+    /// Returns the status of the redirect to HTTPS, if there is one.
+    pub(super) fn https_redirect(&self) -> Result<Option<u16>, ExitError> {
+        if self.https_redirect.and_then(HttpsRedirect::status).is_some() && self.second_port().is_none() {
             return Err(ExitError::misuse(
                 "--https-redirect needs a plain port and a TLS port: add --acme-email, or --tls-cert and --tls-port",
             ));
         }
-        Ok(self.https_redirect.unwrap_or(self.acme.is_enabled()))
+        let default = self.acme.is_enabled().then_some(HttpsRedirect::On);
+        Ok(self.https_redirect.or(default).and_then(HttpsRedirect::status))
     }
 
     /// Decides where each host's certificate comes from. `files` holds the certificates of `--tls-cert`.

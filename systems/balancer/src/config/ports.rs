@@ -19,8 +19,8 @@ pub struct TrafficConfig {
     pub client_ip_from: ClientIpFrom,
     /// The forwarding headers that the balancer adds.
     pub forwarded_headers: ForwardedHeaders,
-    /// Whether plain requests are redirected to HTTPS.
-    pub redirects_to_https: bool,
+    /// The status with which plain requests are redirected to HTTPS, if they are.
+    pub https_redirect: Option<u16>,
     /// Whether the operator has chosen to serve plain HTTP, so that a host needs no certificate.
     pub allows_plain_hosts: bool,
 }
@@ -34,7 +34,7 @@ impl TrafficConfig {
             trusted_proxies: Vec::new(),
             client_ip_from: ClientIpFrom::XForwardedFor,
             forwarded_headers: ForwardedHeaders { x_forwarded: true, forwarded: false, via: true },
-            redirects_to_https: false,
+            https_redirect: None,
             allows_plain_hosts: false,
         }
     }

@@ -75,8 +75,8 @@ impl App {
     fn configure(&mut self, config: Arc<Config>) {
         let has_variables =
             || config.rules.all_response_headers().iter().any(|rule| rule.variables().next().is_some());
-        self.may_redirect_to_https = config.traffic.redirects_to_https
-            || config.handling.routes.iter().any(|route| route.config.traffic.redirects_to_https);
+        self.may_redirect_to_https = config.traffic.https_redirect.is_some()
+            || config.handling.routes.iter().any(|route| route.config.traffic.https_redirect.is_some());
         self.is_plain = self.stripped.is_empty() && config.handling.is_plain() && !has_variables();
         self.config = config;
         self.routes.take();
@@ -89,11 +89,11 @@ impl App {
         self.routes.get_or_init(|| Routes::new(&self.config, &self.stripped).into())
     }
 
-    /// Whether the route of a plain request has `https-redirect`. The application decides for an invalid path.
-    pub(super) fn redirects_to_https(&self, head: &RequestHead<'_>) -> bool {
+    /// Returns the status of `https-redirect` in the route of a plain request. The application decides for an invalid path.
+    pub(super) fn https_redirect(&self, head: &RequestHead<'_>) -> Option<u16> {
         let routes = self.routes();
         let config = routes.select(head).map_or(&self.config, |selection| routes.config(selection.route));
-        config.traffic.redirects_to_https
+        config.traffic.https_redirect
     }
 
     /// Whether the pool is that of the active version or of the canary.

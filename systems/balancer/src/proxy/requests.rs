@@ -171,9 +171,9 @@ impl Proxy {
         let app = &self.apps[client.app];
         if app.may_redirect_to_https
             && let Some(url) = https::secure_url(&self.config.https, head, &client.address)
-            && app.redirects_to_https(head)
+            && let Some(status) = app.https_redirect(head)
         {
-            return self.send_redirect(conn, 308, &url, cx);
+            return self.send_redirect(conn, status, &url, cx);
         }
         let needs_plan = !app.is_plain || (client.is_chunked && client.must_buffer(head, &app.config));
         if !needs_plan || self.begin_plan(conn, head, text, cx) {

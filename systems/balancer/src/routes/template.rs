@@ -5,8 +5,12 @@ use std::str::FromStr;
 use wire::http::path::encode;
 
 /// A path or URL in which `{path}` stands for the request's normalized path, and `$0` to `$9` for the groups of the route's pattern.
+/// As in nginx, a final `?` drops the request's query.
 #[derive(Clone, Debug)]
-pub struct Template(Vec<Part>);
+pub struct Template {
+    parts: Vec<Part>,
+    keeps_query: bool,
+}
 
 #[derive(Clone, Debug)]
 enum Part {
@@ -19,7 +23,7 @@ impl Template {
     /// Returns the highest `$N`.
     #[must_use]
     pub fn last_group(&self) -> Option<usize> {
-        self.0
+        self.parts
             .iter()
             .filter_map(|part| if let Part::Group(number) = part { Some(*number) } else { None })
             .max()
@@ -28,13 +32,13 @@ impl Template {
     /// Whether the template is a URL with a host.
     #[must_use]
     pub fn is_url(&self) -> bool {
-        matches!(self.0.first(), Some(Part::Text(text)) if text.starts_with("http"))
+        matches!(self.parts.first(), Some(Part::Text(text)) if text.starts_with("http"))
     }
 
     /// Whether the template has a `#`.
     #[must_use]
     pub fn has_fragment(&self) -> bool {
-        self.0.iter().any(|part| matches!(part, Part::Text(text) if text.contains('#')))
+        self.parts.iter().any(|part| matches!(part, Part::Text(text) if text.contains('#')))
     }
 
     /// Fills the template, and adds the request's query before any fragment. The inserted text is percent-encoded, so it cannot add a query
@@ -47,10 +51,10 @@ impl Template {
         query: Option<&str>,
     ) -> String {
         let mut filled = String::new();
-        for (index, part) in self.0.iter().enumerate() {
+        for (index, part) in self.parts.iter().enumerate() {
             // Servlet containers ignore the rest of a segment after a semicolon, which could be a suffix such as `.png`.
             let ends_segment = self
-                .0
+                .parts
                 .get(index + 1)
                 .is_none_or(|next| matches!(next, Part::Text(text) if text.starts_with(['/', '?', '#'])));
             let mut append = |text: &[u8]| {
@@ -72,7 +76,7 @@ impl Template {
         if !self.is_url() {
             filled = format!("/{}", filled.trim_start_matches('/'));
         }
-        if let Some(query) = query.filter(|query| !query.is_empty()) {
+        if let Some(query) = query.filter(|query| self.keeps_query && !query.is_empty()) {
             let fragment = filled.split_off(filled.find('#').unwrap_or(filled.len()));
             filled.push(if filled.contains('?') { '&' } else { '?' });
             filled.extend([query, &fragment]);
@@ -101,7 +105,9 @@ fn insert(part: &[u8], sent: &str, filled: &mut String) {
 impl FromStr for Template {
     type Err = String;
 
-    fn from_str(mut text: &str) -> Result<Self, String> {
+    fn from_str(whole: &str) -> Result<Self, String> {
+        let mut text = whole.strip_suffix('?').unwrap_or(whole);
+        let keeps_query = text == whole;
         if !["/", "$", "{path}", "http://", "https://"].iter().any(|start| text.starts_with(start))
             || !text.bytes().all(|byte| byte.is_ascii_graphic())
         {
@@ -121,6 +127,6 @@ impl FromStr for Template {
             parts.push(part);
             text = &text[length..];
         }
-        Ok(Self(parts))
+        Ok(Self { parts, keeps_query })
     }
 }
