@@ -17,7 +17,8 @@ pub mod calls;
 mod current_segment;
 mod direct_writes;
 mod directory;
-mod disk_format;
+#[doc(hidden)]
+pub mod disk_format;
 mod disk_io;
 pub(crate) mod errors;
 mod file_names;

@@ -41,6 +41,7 @@
 //! |---|---|
 //! | tasks, timers, sockets, files, the thread pool and the shutdown | `executor` |
 //! | their public interface, with tokio's names | `task`, `time`, `net`, `fs`, `signal`, `sync` |
+//! | a write-ahead log for tasks | `wal` |
 //! | a runtime on background threads, for blocking clients | `background` |
 //! | state on each core, and calls to it | `shards` |
 //! | `async` handlers and live responses | `app`, `app::service`, `app::live` |
@@ -94,6 +95,8 @@ pub mod task;
 #[cfg(feature = "tasks")]
 pub mod time;
 pub mod types;
+#[cfg(feature = "tasks")]
+pub mod wal;
 #[cfg(feature = "test")]
 pub mod world;
 

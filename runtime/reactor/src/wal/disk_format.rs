@@ -16,15 +16,18 @@
 //! to the end of a block. The other kind identifies a file that was abandoned after a failed write. Readers skip
 //! notices that they do not understand. Padding that happens to be as long as a durability notice is read as position
 //! 0, which is harmless.
+//!
+//! The library's log for tasks, `ringwise::wal`, has this format too.
 
 use machine::ShardInfo;
+use machine::file_io::BLOCK;
 
 /// The size of a file header in bytes.
-pub(super) const HEADER: usize = 64;
+pub const HEADER: usize = 64;
 /// The size of a record's prefix, which holds its length, kind and checksum.
-pub(super) const PREFIX: usize = 8;
+pub const PREFIX: usize = 8;
 /// The size of a durability notice, including its prefix.
-pub(super) const NOTICE: usize = PREFIX + 8;
+pub const NOTICE: usize = PREFIX + 8;
 /// The maximum size of a record or snapshot part in bytes. The upper two bits of the length field hold the kind.
 pub const RECORD_MAX: usize = (1 << 30) - 1;
 
@@ -46,7 +49,7 @@ pub(super) fn is_watermarked(salt: u64) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FileKind {
+pub enum FileKind {
     Segment,
     Snapshot,
 }
@@ -62,22 +65,22 @@ impl FileKind {
 
 /// A file header, which identifies the file's owner and its place in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Header {
-    pub(super) kind: FileKind,
-    pub(super) system: String,
-    pub(super) version: u32,
-    pub(super) shard: ShardInfo,
+pub struct Header {
+    pub kind: FileKind,
+    pub system: String,
+    pub version: u32,
+    pub shard: ShardInfo,
     /// The log position of the first byte after the header. It is 0 in a snapshot.
-    pub(super) base: u64,
+    pub base: u64,
     /// The initial salt of the records' checksums.
-    pub(super) salt: u64,
+    pub salt: u64,
     /// The segment's sequence number in the log; 0 in a snapshot.
-    pub(super) number: u32,
+    pub number: u32,
 }
 
 /// The result of parsing a file header.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum ReadHeader {
+pub enum ReadHeader {
     Header(Header),
     /// The header is all zeros or truncated, as in a file whose first write has not completed.
     Torn,
@@ -88,7 +91,8 @@ pub(super) enum ReadHeader {
 }
 
 impl Header {
-    pub(super) fn write(&self) -> [u8; HEADER] {
+    #[must_use]
+    pub fn write(&self) -> [u8; HEADER] {
         assert!(self.system.len() <= NAME_MAX, "a system's name has at most {NAME_MAX} bytes");
         let mut bytes = [0; HEADER];
         bytes[0..8].copy_from_slice(&MAGIC);
@@ -108,7 +112,8 @@ impl Header {
     }
 
     /// Parses a header from the first [`HEADER`] bytes of a file, or from the whole file if it is shorter.
-    pub(super) fn read(bytes: &[u8], kind: FileKind) -> ReadHeader {
+    #[must_use]
+    pub fn read(bytes: &[u8], kind: FileKind) -> ReadHeader {
         if bytes.len() < HEADER || bytes.iter().all(|byte| *byte == 0) {
             return ReadHeader::Torn;
         }
@@ -142,7 +147,7 @@ impl Header {
 
 /// The kinds of records, in the order of their codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     /// A record or a part of a snapshot.
     Data,
     /// Marks where the log was reopened. When this record was written, everything before it was already durable. The
@@ -164,39 +169,42 @@ impl Kind {
 
 /// A record's prefix, not yet checked.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Prefix {
-    pub(super) kind: Kind,
-    pub(super) length: usize,
+pub struct Prefix {
+    pub kind: Kind,
+    pub length: usize,
     checksum: u32,
 }
 
 impl Prefix {
-    pub(super) fn read(bytes: [u8; PREFIX]) -> Self {
+    #[must_use]
+    pub fn read(bytes: [u8; PREFIX]) -> Self {
         let first = read_u32(&bytes, 0);
         let kind = Kind::ALL[(first >> 30) as usize];
         Self { kind, length: (first as usize) & RECORD_MAX, checksum: read_u32(&bytes, 4) }
     }
 
     /// Whether the length and checksum match `payload` at this position of a file with this salt.
-    pub(super) fn fits(&self, salt: u64, position: u64, payload: &[u8]) -> bool {
+    #[must_use]
+    pub fn fits(&self, salt: u64, position: u64, payload: &[u8]) -> bool {
         self.length == payload.len() && self.checksum == checksum(salt, position, self.kind, payload)
     }
 }
 
 /// Appends a record without its checksum, which depends on its position: see [`write_checksums`].
-pub(super) fn append(into: &mut Vec<u8>, kind: Kind, payload: &[u8]) {
+pub fn append(into: &mut Vec<u8>, kind: Kind, payload: &[u8]) {
     into.extend_from_slice(&prefix(kind, payload.len()));
     into.extend_from_slice(payload);
 }
 
 /// Returns the prefix of a record with a payload of `length` bytes, without the checksum.
-pub(super) fn prefix(kind: Kind, length: usize) -> [u8; PREFIX] {
+#[must_use]
+pub fn prefix(kind: Kind, length: usize) -> [u8; PREFIX] {
     assert!(length <= RECORD_MAX, "a record has at most {RECORD_MAX} bytes");
     u64::from(length as u32 | kind.bits()).to_le_bytes()
 }
 
 /// Fills in the checksums of `records`, which start at `position`. Returns the salt for the records that follow.
-pub(super) fn write_checksums(records: &mut [u8], position: u64, salt: u64) -> u64 {
+pub fn write_checksums(records: &mut [u8], position: u64, salt: u64) -> u64 {
     let (mut at, mut salt) = (0, salt);
     while let Some(first) = records[at..].first_chunk::<PREFIX>() {
         let prefix = Prefix::read(*first);
@@ -215,6 +223,39 @@ pub(super) fn write_checksums(records: &mut [u8], position: u64, salt: u64) -> u
 /// Parses the payload of a durability notice or a [`Kind::Reopened`] record.
 pub(super) fn parse_u64(payload: &[u8]) -> Option<u64> {
     payload.try_into().ok().map(u64::from_le_bytes)
+}
+
+/// Whether `bytes`, which begin at `position`, contain a notice that the log had been durable beyond `end`.
+#[must_use]
+pub fn proves_durable(bytes: &[u8], position: u64, salt: u64, end: u64) -> bool {
+    let mut index = 0;
+    while let Some(candidate) = bytes.get(index..index + NOTICE) {
+        // Skip runs of zeros, which make up most of a segment and cannot contain a notice.
+        if candidate[0] == 0 && bytes[index..].starts_with(&[0; BLOCK]) {
+            index += BLOCK - NOTICE + 1;
+        } else if durable_at(candidate, position + index as u64, salt).is_some_and(|durable| durable > end) {
+            return true;
+        } else {
+            index += 1;
+        }
+    }
+    false
+}
+
+/// If `bytes` is a valid notice or `Reopened` record at `position`, returns the position up to which the log was
+/// durable when that record was written.
+fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
+    let (prefix, payload) = bytes.split_first_chunk::<PREFIX>()?;
+    let prefix = Prefix::read(*prefix);
+    if prefix.length != payload.len() {
+        return None;
+    }
+    match prefix.kind {
+        Kind::Data | Kind::SnapshotEnd => None,
+        Kind::Notice | Kind::Reopened if !prefix.fits(salt, position, payload) => None,
+        Kind::Notice => parse_u64(payload),
+        Kind::Reopened => Some(position),
+    }
 }
 
 /// The first bytes of the payload of a notice that marks a failed file as replaced.
@@ -250,7 +291,8 @@ pub(super) fn record_at(records: &[u8], index: usize) -> usize {
 }
 
 /// Parses the position and the number of parts from the payload of a [`Kind::SnapshotEnd`].
-pub(super) fn snapshot_end(payload: &[u8]) -> Option<(u64, u64)> {
+#[must_use]
+pub fn snapshot_end(payload: &[u8]) -> Option<(u64, u64)> {
     (payload.len() == 16).then(|| (read_u64(payload, 0), read_u64(payload, 8)))
 }
 

@@ -2,9 +2,7 @@
 //! *torn tail*: an incomplete last write, which is normal after a power cut. If a later record or the [watermark](super::watermark)
 //! shows that it was durable, the log is damaged and recovery fails, after it has delivered everything before the damage.
 
-use super::disk_format::{
-    self, FileKind, HEADER, Header, Kind, NAME_MAX, NOTICE, PREFIX, Prefix, ReadHeader,
-};
+use super::disk_format::{self, FileKind, HEADER, Header, Kind, NAME_MAX, NOTICE, PREFIX, ReadHeader};
 use super::errors::{LogError, damaged, unreadable, unusable};
 use super::file_names::{segment_names, serial_of, snapshot_name};
 use super::record_reader::{READ_AHEAD, RecordReader};
@@ -363,40 +361,13 @@ fn refuse_if_was_durable(path: &Path, length: u64, size: u64, shift: u64, salt: 
     while from + NOTICE as u64 <= size {
         let wanted = window.len().min((size - from) as usize);
         file.read_exact_at(&mut window[..wanted], from).map_err(at)?;
-        let mut index = 0;
-        while index + NOTICE <= wanted {
-            // Skip runs of zeros, which make up most of a segment and cannot contain a notice.
-            if window[index] == 0 && window[index..wanted].starts_with(&[0; BLOCK]) {
-                index += BLOCK - NOTICE + 1;
-                continue;
-            }
-            let position = (from + index as u64).wrapping_add(shift);
-            let bytes = &window[index..index + NOTICE];
-            if durable_at(bytes, position, salt).is_some_and(|durable| durable > end) {
-                return Err(damaged_at(path, length));
-            }
-            index += 1;
+        if disk_format::proves_durable(&window[..wanted], from.wrapping_add(shift), salt, end) {
+            return Err(damaged_at(path, length));
         }
         // Overlap the windows, so that a notice on the boundary is not missed.
         from += (wanted - NOTICE + 1) as u64;
     }
     Ok(())
-}
-
-/// If `bytes` is a valid notice or `Reopened` record at `position`, returns the position up to which the log was
-/// durable when that record was written.
-fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
-    let (prefix, payload) = bytes.split_first_chunk::<PREFIX>()?;
-    let prefix = Prefix::read(*prefix);
-    if prefix.length != payload.len() {
-        return None;
-    }
-    match prefix.kind {
-        Kind::Data | Kind::SnapshotEnd => None,
-        Kind::Notice | Kind::Reopened if !prefix.fits(salt, position, payload) => None,
-        Kind::Notice => disk_format::parse_u64(payload),
-        Kind::Reopened => Some(position),
-    }
 }
 
 fn truncated(path: &Path, size: u64) -> LogError {

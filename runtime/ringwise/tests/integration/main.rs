@@ -37,4 +37,6 @@ mod sync;
 #[cfg(feature = "http")]
 mod transfers;
 #[cfg(feature = "test")]
+mod wal;
+#[cfg(feature = "test")]
 mod world;

@@ -25,6 +25,7 @@ const TABLE: &[Layers] = &[
             "task",
             "net",
             "fs",
+            "wal",
             "signal",
             "background",
             "shards",
