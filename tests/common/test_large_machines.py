@@ -77,7 +77,7 @@ def test_scheduler_nodes_keep_to_one_core(cpus, driver, monkeypatch):
 @extended
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_idle_cores_sleep(name, tmp_path):
-    """With -s, this test prints the figures for docs/operations.md."""
+    """With -s, this test prints the figures for docs/operate/sizing.md."""
     with WORKLOADS[name](all_cores(64), tmp_path) as process:
 
         def most_cores_sleep():

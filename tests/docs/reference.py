@@ -8,28 +8,26 @@ metrics tables.
 from __future__ import annotations
 
 import dataclasses
+import functools
 import os
 import pathlib
 import re
-import subprocess
 import tempfile
 import urllib.request
 
 from common.serving import serving
 from dht.server import Server
 from support.certificates import Authority
-from support.programs import PROGRAMS, ROOT
+from support.programs import ROOT
 from support.resp import Wire, decoded
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
+from docs import options
+
 DOCS = ROOT / "docs/reference"
 AGAIN = "target/python/bin/python3 tests/docs/write_reference.py"
 MADE = f"<!-- made by {AGAIN} -->\n"
-NAMES = ["dht", "balancer", "faas", "scheduler", "waves", "loadgen"]
-# The options that these commands have in common are listed once, for all servers.
-SERVING = ["dht serve", "balancer serve", "faas serve", "scheduler up", "waves up"]
-OPTIONS = "| option | default | meaning |\n|---|---|---|\n"
 METRICS = "| metric | type | meaning | when to worry |\n|---|---|---|---|\n"
 COMMANDS = "| command | access | description |\n|---|---|---|\n"
 # The headings of the groups that `COMMAND DOCS` reports, in the order of the page.
@@ -86,31 +84,6 @@ STARTED = [
     Serving("waves", "up --port 0", ["http"], "waves_units"),
 ]
 REPLICATED = Serving("dht", "serve --port 0 --data data --key-file key", ["metrics"], "ringwise_dht_shard_slots")
-
-
-def options() -> str:
-    manuals = [
-        subprocess.check_output([PROGRAMS / program, "manual"], text=True, timeout=WAIT_SECONDS_MAX)
-        for program in NAMES
-    ]
-    sections = re.split(r"^(?=##)", "\n".join(manuals), flags=re.MULTILINE)[1:]
-    tables = [rows(section) for section in sections if title(section) in SERVING]
-    shared = [row for row in tables[0] if all(row in table for table in tables)]
-    text = "## Programs that serve\n\nThese are options of all programs that serve:\n\n" + OPTIONS + "".join(shared)
-    for section in sections:
-        if all(row in rows(section) for row in shared):
-            own = "".join(line for line in section.splitlines(keepends=True) if line not in shared)
-            section = own.replace(OPTIONS, "Besides [the common options](#programs-that-serve):\n\n" + OPTIONS)
-        text += "\n" + section.rstrip("\n") + "\n"
-    return text
-
-
-def title(section: str) -> str:
-    return section.splitlines()[0].strip("# ")
-
-
-def rows(section: str) -> list[str]:
-    return [line for line in section.splitlines(keepends=True) if line.startswith("| `")]
 
 
 def metrics() -> str:
@@ -194,7 +167,8 @@ def page(name: str) -> pathlib.Path:
     return DOCS / f"{name}.md"
 
 
-GENERATORS = {"options": options, "metrics": metrics, "dht-commands": commands}
+OPTION_PAGES = {name: functools.partial(options.page_text, name) for name in options.PAGES}
+GENERATORS = {**OPTION_PAGES, "metrics": metrics, "dht-commands": commands}
 
 
 def remade(name: str) -> str:

@@ -31,6 +31,8 @@ DHT_TOPICS = ("dht",)
 JOB_TOPICS = ("faas", "scheduler")
 # The pages whose blocks a reader pastes whole, instead of typing one command after another.
 PASTED_PAGES = ("docs/tour.md",)
+# The pages outside the manual that are checked like it.
+CONTRIBUTORS_PAGES = ("scripts/scaling/README.md", "tests/soak/README.md")
 # How long to wait, after a command has exited, for expected output that a background program prints in response.
 LATE_SECONDS_MAX = 20
 DONE = re.compile(r"(.*)<done (\d+)>$")
@@ -152,7 +154,11 @@ def populate(folder: pathlib.Path, files: dict[str, str]) -> None:
 
 def pages() -> list[str]:
     """Returns the paths of all pages, relative to the repository."""
-    return ["README.md", *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md"))]
+    return [
+        "README.md",
+        *CONTRIBUTORS_PAGES,
+        *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")),
+    ]
 
 
 def pages_with_commands(*topics: str) -> list[str]:

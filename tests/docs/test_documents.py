@@ -14,6 +14,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 
 from docs import document, links, shell
 
+GUIDE = ROOT / "runtime/ringwise/guide"
 # Matches a command that a sentence mentions in backticks.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
 # The list of subcommands in the output of `--help`.
@@ -65,8 +66,14 @@ def test_links_copies_and_mentions_are_up_to_date(page):
 
 
 def test_links_of_pages_outside_the_manual_work_in_the_repository():
-    pages = [*ROOT.glob("runtime/ringwise/guide/*.md"), *ROOT.glob("*/README.md"), ROOT / "CHANGELOG.md"]
+    pages = [
+        page
+        for pattern in ("*.md", "*/README.md", "bench-results/*.md", "runtime/*/*.md")
+        for page in ROOT.glob(pattern)
+    ]
+    pages += GUIDE.glob("*.md")
     failures = [f"{page.relative_to(ROOT)} {failure}" for page in pages for failure in links.broken(page)]
+    failures += [f"{page.name}: {failure}" for page in GUIDE.glob("*.md") for failure in stale_copies(page.read_text())]
     assert not failures, "\n".join(failures)
 
 

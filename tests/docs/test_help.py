@@ -13,7 +13,7 @@ from support.programs import PROGRAMS
 from support.resp import Wire, decoded
 from support.timeouts import WAIT_SECONDS_MAX
 
-from docs.reference import NAMES
+from docs.options import NAMES
 
 pytestmark = pytest.mark.quick
 

@@ -7,7 +7,8 @@ import pytest
 from support.programs import PROGRAMS
 from support.timeouts import WAIT_SECONDS_MAX
 
-from docs.reference import AGAIN, NAMES, page, remade
+from docs.options import NAMES, PAGES
+from docs.reference import AGAIN, page, remade
 
 pytestmark = pytest.mark.quick
 
@@ -18,8 +19,9 @@ def check(name):
     assert not changed, "\n".join([f"docs/reference/{name}.md is out of date; run {AGAIN}", *changed])
 
 
-def test_the_options_page_matches_the_programs():
-    check("options")
+@pytest.mark.parametrize("name", PAGES)
+def test_the_pages_of_options_match_the_programs(name):
+    check(name)
 
 
 def test_the_metrics_page_matches_the_programs():

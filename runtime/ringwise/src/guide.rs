@@ -88,8 +88,6 @@ pub mod tls {}
 #[cfg(feature = "test")]
 #[doc = page!("testing")]
 pub mod testing {}
-#[doc = page!("simulation")]
-pub mod simulation {}
 #[doc = page!("deploying")]
 pub mod deploying {}
 #[doc = page!("limits")]

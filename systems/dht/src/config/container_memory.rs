@@ -1,7 +1,7 @@
 //! Compares the memory limit of a node with that of its container.
 
 const MIB: u64 = 1 << 20;
-/// The process needs this percentage of `maxmemory`, and `CORE_BYTES` for each core; see "Sizing" in docs/operations.md.
+/// The process needs this percentage of `maxmemory`, and `CORE_BYTES` for each core; see docs/operate/sizing.md.
 const NEEDED_PERCENT: u64 = 115;
 const CORE_BYTES: u64 = 50 * MIB;
 /// Up to this memory limit, the program uses an allocator that wastes less, and a core needs only `SMALL_CORE_BYTES`.

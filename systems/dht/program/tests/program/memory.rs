@@ -1,4 +1,4 @@
-//! Checks that a small cache stays within the sizing rule of docs/operations.md.
+//! Checks that a small cache stays within the sizing rule of docs/operate/sizing.md.
 
 use crate::PROGRAM;
 use cli_testing::Program;
