@@ -6,7 +6,7 @@ from pathlib import Path
 
 from support.programs import ROOT
 
-from benchmarks import main, results
+from benchmarks import main, pages, results
 from benchmarks.experiments import EXPERIMENTS
 from benchmarks.tools import Unusable
 
@@ -53,12 +53,14 @@ def run_experiment(words: list[str]) -> int:
         return 1
     for result in run.values():
         result.command = shlex.join(["scripts/experiment", name, *shlex.split(result.command)[1:]])
-    report = *EXPERIMENTS[name].tables(run), results.invalid_measurements(run), results.provenance(run)
+    tables = map(results.aligned, EXPERIMENTS[name].tables(run))
+    report = *tables, results.invalid_measurements(run), results.provenance(run)
     print(*filter(None, report), *main.doubts(run), sep="\n")
     save(name, run, path)
     if arguments.record:
         results.refuse([objection for result in run.values() for objection in result.objections])
         save(name, run, RECORDED / f"{name}.json")
+        pages.renew(ROOT)
     return 0
 
 

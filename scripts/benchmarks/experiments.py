@@ -19,6 +19,8 @@ class SweptRows:
     panels: list[Panel]
     rounds: int = 3
     seconds: float = 0.3
+    # This is false if another page is the home of the figures.
+    has_published_tables: bool = True
 
     def picture(self, run: results.Run) -> str:
         return chart.picture(self.question, [panel.chart(run, self.x_label) for panel in self.panels])
@@ -53,6 +55,7 @@ EXPERIMENTS = {
          for setup in sweep(f"dht-bound-{row}", curve, "threads", DOUBLINGS, ["dht", "dht on one core"])],
         [Panel(f"Bound on the speed-up of {title}", partial(by_ratio, names=rows.values()), PER_CPU_SECOND)
          for title, rows in {"reads": READS, "writes": WRITES}.items()],
+        has_published_tables=False,
     ),
     "second-cpu": SweptRows(
         "Does a second CPU really make dht faster?", "connections",

@@ -4,7 +4,7 @@ Each benchmark is called a row. For each row, the script prints the ratio betwee
 its 95 % confidence interval. A ratio above 1 means that our program is better.
 
   scripts/bench                                  build, install the peers under target/, and measure the headline rows
-  scripts/bench --published                      measure all rows of docs/benchmarks.md
+  scripts/bench --published                      measure all rows that the manual publishes
   scripts/bench --only dht-core,http2            measure some rows
   scripts/bench --only dht-bound --rounds 5      measure bounds on the rates of dht with 16 cores
   scripts/bench --only skew -- --duration 3s     pass options to loadgen
@@ -40,7 +40,7 @@ from typing import Any
 
 from support.programs import ROOT
 
-from benchmarks import flame, profiles, results, rounds, rows, tools, verdicts
+from benchmarks import flame, pages, profiles, results, rounds, rows, tools, verdicts
 from benchmarks.ratios import Sample
 from benchmarks.rounds import BASELINE, FAILURES
 from benchmarks.setups import Setup, Tier
@@ -82,7 +82,7 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     add_names = partial(add, type=lambda text: text.lower().split(","), action="extend", default=[], metavar="NAME,...")
     add_names("--only", help="select rows by name or part of a name")
     add("--all", action="store_true", help="also measure the extra rows; special rows run only if --only selects them")
-    add("--published", action="store_true", help="measure all rows of docs/benchmarks.md")
+    add("--published", action="store_true", help="measure all rows that the manual publishes")
     add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
     add_names("--peers", help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
     add("--rounds", type=int, default=ROUNDS, help="how often to start new servers (default: %(default)s)")
@@ -321,7 +321,7 @@ def measure(arguments: argparse.Namespace) -> int:
     for message in [*doubts(run), *failures]:
         print(message)
     if arguments.record and not failures:
-        results.record(run, ROOT)
+        pages.record(run, ROOT)
     return 1 if failures else 0 if holds else 3
 
 
@@ -350,23 +350,24 @@ def profile(arguments: argparse.Namespace) -> int:
                 print(f"{row.name}: {found[row.name]}", flush=True)
     print(f"The flame graphs are in {REPORTS}.")
     if arguments.record:
-        results.record_profiles(found, REPORTS, ROOT)
+        pages.record_profiles(found, REPORTS, ROOT)
     return 0
 
 
 def main(words: list[str]) -> int:
     arguments = parse_arguments(words)
     if arguments.list:
+        missing = set(rows.PUBLISHED) - set(pages.recorded_rows(ROOT))
         for setup in rows.select(patterns(arguments), arguments.peers, Tier.SPECIAL):
             for row in setup.rows:
                 tier = f" ({row.tier.name.lower()})" if row.tier else ""
-                print(f"{row.name:38}{setup.title}: {row.title}{tier}")
+                print(f"{row.name:38}{setup.title}: {row.title}{tier}{' (not recorded yet)' * (row.name in missing)}")
     elif arguments.compare:
         return 0 if results.compare(*map(results.load, arguments.compare)) else 3
     elif arguments.renew:
-        results.renew(ROOT)
+        pages.renew(ROOT)
     elif isinstance(arguments.record, Path):
-        results.record(results.load(arguments.record), ROOT)
+        pages.record(results.load(arguments.record), ROOT)
     elif arguments.profile:
         return profile(arguments)
     else:

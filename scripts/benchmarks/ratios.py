@@ -56,10 +56,13 @@ class Figure(NamedTuple):
         """Whether the whole interval is below 1. `high` is rounded up, so 1.00 stands for a bound above 0.99."""
         return self.high <= 1 and self.ratio < 1
 
+    def is_lead(self) -> bool:
+        """Whether the whole interval is above 1."""
+        return self.low >= 1 and self.ratio > 1
+
     def verdict(self) -> str:
         """Returns the ratio with its interval. The word "level" replaces a ratio whose interval includes 1."""
-        is_lead = self.low >= 1 and self.ratio > 1
-        return str(self) if is_lead or self.is_loss() else f"level ({self.low:.2f}–{self.high:.2f})"
+        return str(self) if self.is_lead() or self.is_loss() else f"level ({self.low:.2f}–{self.high:.2f})"
 
     def overlaps(self, other: "Figure") -> bool:
         return self.low <= other.high and other.low <= self.high

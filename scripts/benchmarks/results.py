@@ -1,4 +1,4 @@
-"""Saves, prints and compares benchmark runs, and generates the documentation from the recorded run.
+"""Saves, prints and compares benchmark runs.
 
 A row is one benchmark, which compares our program with its peers (similar programs, such as Redis). To record a run is
 to publish its results in the repository, under FOLDER.
@@ -6,15 +6,12 @@ to publish its results in the repository, under FOLDER.
 
 import dataclasses
 import json
-import re
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from statistics import geometric_mean, median
+from statistics import median
 
 from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians, number
-from benchmarks.rows import NAMES, SUMMARY, balancer_paths, dht_bounds, dht_durable
-from benchmarks.setups import tool_of
+from benchmarks.rows import balancer_paths, dht_bounds, dht_durable
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
@@ -26,19 +23,6 @@ RECORDED_APART = {
     dht_durable.PREFIX: ("bench-results/durability.json", "docs/dht/persistence.md"),
     balancer_paths.PREFIX: ("bench-results/balancer-paths.json", "docs/balancer/nginx.md"),
 }
-BEGIN = "<!-- written by scripts/bench: begin -->\n"
-END = "<!-- written by scripts/bench: end -->"
-COMMANDS = "Many commands of dht"
-# The section for the rows whose names contain each word. Any other row is in the section of its program.
-SECTIONS = {
-    "runtime-": "The runtime beside other runtimes",
-    "-epoll-": "Without io_uring",
-    "-drivers-": "Without io_uring",
-    "dht-command-": COMMANDS,
-    "balancer-site-": "A whole site on balancer",
-}
-# The number of losses that the README names.
-LOSSES_SHOWN = 4
 # A run needs at least this many rounds to be compared with another, or to be recorded as an experiment, which has medians.
 ROUNDS_MIN = 3
 # The rounds that a published interval or a verdict needs. With fewer restarts, their spread is too uncertain.
@@ -268,122 +252,3 @@ def file_of(name: str) -> str:
     """Returns the file in which a row is recorded, relative to the repository's root."""
     files = (file for prefix, (file, _) in RECORDED_APART.items() if name.startswith(prefix))
     return next(files, f"{FOLDER}/result.json")
-
-
-def record(run: Run, root: Path) -> None:
-    """Publishes the rows of `run` and regenerates the documentation. Recorded rows that `run` lacks are kept."""
-    refuse([objection for result in run.values() for objection in result.objections])
-    for file in set(map(file_of, run)):
-        merged = (load(root / file) if (root / file).exists() else {}) | run
-        save({name: merged[name] for name in NAMES if name in merged and file_of(name) == file}, root / file)
-    renew(root)
-    print("Recorded in bench-results, the manual and README.md.")
-
-
-def recorded_profiles(root: Path) -> Profiles:
-    path = root / FOLDER / "profiles.json"
-    return {name: Profile(**fields) for name, fields in json.loads(path.read_bytes()).items()} if path.exists() else {}
-
-
-def record_profiles(profiles: Profiles, graphs: Path, root: Path) -> None:
-    """Publishes profiles as `record` publishes rows, and copies their flame graphs from the directory `graphs`."""
-    merged = recorded_profiles(root) | profiles
-    save({name: merged[name] for name in NAMES if name in merged}, root / FOLDER / "profiles.json")
-    for name in profiles:
-        shutil.copy(graphs / f"flame-{name}.svg", root / FOLDER)
-    renew(root)
-    print(f"Recorded in {FOLDER} and docs/benchmarks.md.")
-
-
-def profile_section(profiles: Profiles) -> str:
-    text = "## CPU profiles\n\n| flame graph | kernel | TCP send path | largest function in user space | samples |\n"
-    text += "|---|--:|--:|---|--:|\n"
-    for name, profile in profiles.items():
-        shares = (f"{100 * share:.0f} %" for share in (profile.kernel, profile.sending))
-        largest = "".join(f"`{function}`, {100 * share:.0f} %" for function, share in profile.user_functions[:1])
-        text += line(f"[`{name}`](../{FOLDER}/flame-{name}.svg)", *shares, largest, f"{profile.sample_count:,}")
-    commands = sorted({f"`{profile.command}` at commit {profile.commit}" for profile in profiles.values()})
-    return f"{text}\nThe profiles were recorded with {', and '.join(commands)}.\n"
-
-
-def section_of(name: str, result: Result) -> str:
-    return next((title for part, title in SECTIONS.items() if part in name), result.program)
-
-
-def command_summary(run: Run) -> str:
-    """Summarizes the many rows of dht's commands. `losses` lists those in which a peer is faster."""
-    ratios = {name: result.figures[PER_CPU_SECOND].ratio for name, result in run.items()}
-    lowest, highest = min(ratios, key=ratios.__getitem__), max(ratios, key=ratios.__getitem__)
-    return (
-        f"Over the rows `dht-command-*`, the geometric mean of the ratio to the best peer is "
-        f"**{geometric_mean(ratios.values()):.2f}** per CPU-second, and {sum(ratio > 1 for ratio in ratios.values())} "
-        f"of {len(ratios)} ratios are above 1.\nThey range from {ratios[lowest]:.2f} (`{lowest}`) to {ratios[highest]:.2f} "
-        f"(`{highest}`). [The saved run](../{FOLDER}/result.json) has all samples.\n"
-    )
-
-
-def losses(run: Run) -> str:
-    """Returns the section with the figures whose whole interval is below 1."""
-    text = ""
-    for name, result in run.items():
-        lost = [f"{figure} {unit}, {figure.peer}" for unit, figure in result.figures.items() if figure.is_loss()]
-        text += line(f"`{name}`", result.title, "; ".join(lost)) if lost else ""
-    header = "| row | load | ratio (95 % interval), best peer |\n|---|---|---|\n"
-    return "## Where a peer is better\n\n" + (header + text if text else "No interval lies below 1.\n")
-
-
-def replace_block(path: Path, block: str) -> None:
-    before, _, rest = path.read_text().partition(BEGIN)
-    if END not in rest:
-        raise Unusable(f"{path} lacks the markers for the figures: {BEGIN}{END}")
-    path.write_text(f"{before}{BEGIN}\n{block}\n{rest[rest.index(END) :]}")
-
-
-def renew(root: Path) -> None:
-    for file, page in RECORDED_APART.values():
-        if (root / file).exists():
-            apart = load(root / file)
-            replace_block(root / page, "\n".join([*tables(apart), provenance(apart)]))
-    run = load(root / FOLDER / "result.json")
-    parts: dict[str, Run] = {}
-    for name, result in run.items():
-        parts.setdefault(section_of(name, result), {})[name] = result
-    sections = [provenance(run)]
-    for title, part in parts.items():
-        sections += [f"## {title}\n", *([command_summary(part)] if title == COMMANDS else tables(part))]
-    sections.append(losses(run))
-    if profiles := recorded_profiles(root):
-        sections.append(profile_section(profiles))
-    replace_block(root / "docs/benchmarks.md", "\n".join(sections))
-    summarize(run, root)
-
-
-def summarize(run: Run, root: Path) -> None:
-    """Writes the README's table, and the largest losses among all rows."""
-    block = line("load", "unit", "Ringwise", "best peer", "ratio (95 % interval)") + "|---|---|--:|---|--:|\n"
-    shown = {title: run[name].figures for name, title in SUMMARY.items() if name in run}
-    for title, row in shown.items():
-        for index, (unit, figure) in enumerate(row.items()):
-            ratio = figure.verdict() + (" †" if figure.invalid else "")
-            block += line(
-                "" if index else title, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", ratio
-            )
-    if any(figure.invalid for row in shown.values() for figure in row.values()):
-        block += "\n† Some measurements were disturbed, or limited by the client.\n"
-    contests = [result for result in run.values() if {tool_of(each) for each in result.samples} - {result.program}]
-    lost = [(result, *found) for result in contests if (found := worst_loss(result))]
-    block += (
-        f"\n[A peer is better](docs/benchmarks.md#where-a-peer-is-better) in {len(lost)} of the {len(contests)} rows"
-    )
-    block += " that have peers." + (" These are the largest losses:\n\n" if lost else "\n")
-    for result, unit, figure in sorted(lost, key=lambda loss: loss[2].ratio)[:LOSSES_SHOWN]:
-        # Of a command with its arguments, only the name is shown.
-        title = re.sub(r"`(\w+) [^`]*`", lambda command: command[1].upper(), result.title)
-        block += f"- {result.program}, {title}: ratio {figure.ratio:.2f} to {figure.peer} ({unit})\n"
-    replace_block(root / "README.md", block)
-
-
-def worst_loss(result: Result) -> tuple[str, Figure] | None:
-    """Returns the unit and the figure of the lowest ratio whose whole interval is below 1."""
-    lost = [(unit, figure) for unit, figure in result.figures.items() if figure.is_loss()]
-    return min(lost, key=lambda each: each[1].ratio, default=None)

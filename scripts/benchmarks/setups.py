@@ -80,3 +80,8 @@ class Setup:
 def tool_of(contestant: str) -> str:
     """Returns a contestant's program. The rest of a name such as "Redis with I/O threads" is its configuration."""
     return contestant.split()[0]
+
+
+def has_peer(contestants: list[str]) -> bool:
+    """Returns whether the contestants include another program, and not only configurations of ours."""
+    return len(set(map(tool_of, contestants))) > 1

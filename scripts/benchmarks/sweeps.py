@@ -109,12 +109,14 @@ class Panel:
         return chart.LineChart(x_label, self.title, self.is_log, marks, lines, whiskers="lowest to highest round")
 
     def table(self, run: results.Run, x_label: str) -> str:
+        """Returns the medians as a Markdown table, with a line for each curve."""
         curves = self.curves(run)
-        text = results.line(x_label, *curves) + "|--:" * (len(curves) + 1) + "|\n"
-        for row in zip(*curves.values(), strict=True):
-            cells = (number(self.median(samples)) + " (invalid)" * is_invalid(samples) for _, samples in row)
-            text += results.line(f"{row[0][0]:,}", *cells)
-        return f"{self.title}:\n{results.aligned(text)}"
+        places = [f"{value:,}" for value, _ in next(iter(curves.values()))]
+        text = results.line(f"{self.title}; {x_label}:", *places) + "|---" + "|--:" * len(places) + "|\n"
+        for name, curve in curves.items():
+            cells = (number(self.median(samples)) + " (invalid)" * is_invalid(samples) for _, samples in curve)
+            text += results.line(name, *cells)
+        return text
 
 
 class RoundsPanel(Panel):
@@ -125,6 +127,16 @@ class RoundsPanel(Panel):
         middle = median(up for _, up in dots["points"])
         ends = [(curve[0][0], middle), (curve[-1][0], middle)]
         return [dots | {"kind": "Samples"}, invalid, {"name": "median", "kind": "Expected", "points": ends}]
+
+    def table(self, run: results.Run, x_label: str) -> str:
+        text = (
+            results.line(self.title, "rounds", "invalid", "lowest", "median", "highest") + "|---" + "|--:" * 5 + "|\n"
+        )
+        for name, curve in self.curves(run).items():
+            samples = [sample for _, [sample] in curve]
+            figures = (number(statistic(self.values(samples))) for statistic in (min, median, max))
+            text += results.line(name, len(samples), sum(INVALID in sample for sample in samples), *figures)
+        return text
 
 
 def is_invalid(samples: list[Sample]) -> bool:

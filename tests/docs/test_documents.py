@@ -17,6 +17,12 @@ from docs import document, links, shell
 GUIDE = ROOT / "runtime/ringwise/guide"
 # Matches a command that a sentence mentions in backticks.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
+GENERATED = re.compile(r"<!-- written by scripts/bench: begin.*?: end -->|^```.*?^```$", re.MULTILINE | re.DOTALL)
+# Matches the usual wordings of a measured result: a ratio, a cost, or a rate that a server is said to achieve.
+MEASURED = re.compile(
+    r"\d times (as (fast|slow|quick)|faster|slower)|ratio (of )?\d+\.\d|\d (\w+ ){0,3}per CPU-second"
+    r"|(reach|answer|serve|run|get|handle)e?s? (about )?\d[\d,.]* (\w+ ){0,2}per second"
+)
 # The list of subcommands in the output of `--help`.
 SUBCOMMANDS = re.compile(r"^Commands:\n((?: .*\n)+)", re.MULTILINE)
 
@@ -56,10 +62,24 @@ def stale_copies(text: str) -> Iterator[str]:
             yield f"its copy of {file} differs from that file: paste the file in again"
 
 
+def typed_figures(text: str) -> Iterator[str]:
+    """Yields an error for each measured figure outside a generated block, because no new recording would update it."""
+    for figure in MEASURED.finditer(" ".join(GENERATED.sub("", text).split())):
+        yield f"`{figure[0]}` looks like a measured figure: record it with scripts/bench, and link to its table"
+
+
+def test_only_typed_figures_are_found():
+    claim = "It answers 25,900 requests\nper second, and is 1.3 times as fast."
+    assert len([*typed_figures(claim)]) == 2
+    assert not [
+        *typed_figures(f"<!-- written by scripts/bench: begin -->{claim}<!-- written by scripts/bench: end -->")
+    ]
+
+
 @pytest.mark.parametrize("page", shell.pages())
 def test_links_copies_and_mentions_are_up_to_date(page):
     text = (ROOT / page).read_text()
-    failures = [*mentions(text), *stale_copies(text), *links.broken(ROOT / page)]
+    failures = [*mentions(text), *stale_copies(text), *typed_figures(text), *links.broken(ROOT / page)]
     reasons = [block["reason"] for block in document.BLOCK.finditer(text) if block["reason"] is not None]
     failures += ["`not run` requires a reason" for reason in reasons if not reason.strip()]
     assert not failures, "\n".join(failures)

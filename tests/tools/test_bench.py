@@ -12,14 +12,13 @@ from unittest import mock
 from xml.etree import ElementTree
 
 import pytest
-from benchmarks import chart, flame, loads, main, profiles, ratios, results, rows, sweeps, testbed
+from benchmarks import chart, flame, loads, main, pages, profiles, ratios, results, rows, sweeps, testbed
 from benchmarks.experiments import EXPERIMENTS
 from benchmarks.tools import Unusable
 from support.programs import PROGRAMS, ROOT
 from support.waiting import until
 
 SECONDS_MAX = 300
-PAGES = ["README.md", "docs/benchmarks.md", *(page for _, page in results.RECORDED_APART.values())]
 
 
 def bench(*words, status=0, command="bench"):
@@ -177,7 +176,7 @@ def test_run_with_a_failed_row_does_not_agree():
 @pytest.fixture
 def root(tmp_path):
     """A directory with copies of the pages that a recording changes."""
-    for page in PAGES:
+    for page in pages.PAGES:
         (tmp_path / "root" / page).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / page, tmp_path / "root" / page)
     return tmp_path / "root"
@@ -185,8 +184,8 @@ def root(tmp_path):
 
 def test_recording_some_rows_keeps_the_others(root):
     first = result([120, 125, 130])
-    results.record({"dht-default-get": first, "dht-memory": dataclasses.replace(first, title="memory")}, root)
-    results.record({"dht-default-get": dataclasses.replace(result([777] * 3), commit="def456")}, root)
+    pages.record({"dht-default-get": first, "dht-memory": dataclasses.replace(first, title="memory")}, root)
+    pages.record({"dht-default-get": dataclasses.replace(result([777] * 3), commit="def456")}, root)
     page = (root / "docs/benchmarks.md").read_text()
     assert all(text in page for text in ["abc123", "def456", "| 125 |", "| 777 |"])
     assert "| per second | 777 | 100, Valkey | 7.77 (" in (root / "README.md").read_text()
@@ -198,10 +197,10 @@ def test_readme_claims_only_clear_differences_and_names_the_largest_losses(root)
         "dht-log-set": dataclasses.replace(result([50, 51, 52]), title="SET"),
         "dht-core-get": result([20, 50, 125]),
     }
-    results.record(run, root)
+    pages.record(run, root)
     readme = (root / "README.md").read_text()
     assert "| 120 | 100, Valkey | level (" in readme and "| 81.0 | 100, Valkey | 0.81 (" in readme
-    assert "in 2 of the 4 rows" in readme
+    assert "| `dht` | 0 | 2 | 2 |" in readme
     assert readme.index("dht, SET: ratio 0.51 to Valkey") < readme.index("dht, GET: ratio 0.81 to Valkey")
 
 
@@ -225,10 +224,10 @@ def test_profile_is_published_with_its_flame_graph(root, tmp_path):
     assert flame.unfold(flame.fold(stacks)) == stacks
     profile = results.Profile(**profiles.summarize(stacks), versions={}, date="", commit="", machine="", command="")
     measured = {"dht-core-get": result([130] * 3), "dht-log-set": result([110] * 3)}
-    results.record(measured, root)
+    pages.record(measured, root)
     for name in measured:
         (tmp_path / f"flame-{name}.svg").write_text(flame.draw(name, stacks))
-        results.record_profiles({name: profile}, tmp_path, root)
+        pages.record_profiles({name: profile}, tmp_path, root)
     graph = root / results.FOLDER / "flame-dht-log-set.svg"
     assert {"dht-log-set", "main 100.0%", "copy 50.0%"} <= set(ElementTree.parse(graph).getroot().itertext())
     page = (root / "docs/benchmarks.md").read_text()
@@ -238,23 +237,43 @@ def test_profile_is_published_with_its_flame_graph(root, tmp_path):
 
 def test_commands_are_summarized_and_only_clear_losses_are_listed(root):
     ours = {"get": [400] * 3, "info": [50] * 3, "copy": [20, 50, 125]}
-    results.record({f"dht-command-{name}": result(each, ratios.PER_CPU_SECOND) for name, each in ours.items()}, root)
+    pages.record({f"dht-command-{name}": result(each, ratios.PER_CPU_SECOND) for name, each in ours.items()}, root)
     page = (root / "docs/benchmarks.md").read_text()
-    assert "**1.00** per CPU-second, and 1 of 3 ratios" in page
-    losses = page.partition("## Where a peer is better")[2]
+    assert "is **1.00**" in page and "| `dht`, single commands | 1 | 1 | 1 |" in page
+    losses = page.partition("## Where a peer is better")[2].partition("## ")[0]
     assert "| `dht-command-info` | GET | 0.50 " in losses and "dht-command-copy" not in losses
 
 
-def test_recorded_run_has_exactly_the_published_rows_from_one_run():
-    run = results.load(ROOT / results.FOLDER / "result.json")
-    assert set(run) == {name for pattern in rows.PUBLISHED for name in rows.matching(pattern)}
+def test_counts_include_all_files_and_only_other_programs(root):
+    mixed = result([130] * 3)
+    for server, samples in mixed.samples.items():
+        mixed.samples[server] = [each | {ratios.BYTES: 9 if server == "dht" else 1} for each in samples]
+    alone = result([130] * 3)
+    alone.samples = {"dht": alone.samples["dht"], "dht on epoll": alone.samples["Valkey"]}
+    run = {"dht-default-get": result([130] * 3), "dht-memory": mixed, "dht-sync-set": result([50] * 3)}
+    pages.record(run | {"dht-drivers-get": alone}, root)
+    for page in "README.md", pages.BENCHMARKS_PAGE:
+        assert "| `dht` | 1 | 0 | 2 |" in (root / page).read_text()
+        assert "The counts are incomplete" in (root / page).read_text()
+
+
+def test_headline_rows_and_the_rows_of_the_library_are_published():
+    assert {*rows.HEADLINE, *rows.SUMMARY, "library-calls-1", "balancer-everyday-close"} <= set(rows.PUBLISHED)
+
+
+@pytest.mark.by_hand
+def test_all_published_rows_and_experiments_are_recorded_with_the_same_programs():
+    run = pages.recorded_rows(ROOT)
+    assert set(rows.PUBLISHED) <= set(run)
     assert len({(row.date, row.commit, row.machine, row.command) for row in run.values()}) == 1
+    experiments = [results.load(ROOT / f"bench-results/experiments/{name}.json") for name in EXPERIMENTS]
+    assert len({row.commit for each in [run, *experiments] for row in each.values()}) == 1
 
 
 def test_pages_match_the_recorded_run(root):
     shutil.copytree(ROOT / "bench-results", root / "bench-results")
-    results.renew(root)
-    for page in PAGES:
+    pages.renew(root)
+    for page in pages.PAGES:
         assert (root / page).read_text() == (ROOT / page).read_text(), "run scripts/bench --renew"
 
 
@@ -288,7 +307,7 @@ def test_curves_are_moved_apart_only_if_they_overlap(low, places):
 
 def test_row_without_a_peer_is_recorded_with_its_medians(root):
     samples = {"scheduler": [{"recovery, ms": value} for value in (0, 7, 900)]}
-    results.record({"scheduler-leaders": dataclasses.replace(result([1]), samples=samples)}, root)
+    pages.record({"scheduler-leaders": dataclasses.replace(result([1]), samples=samples)}, root)
     assert "(`scheduler-leaders`) | recovery, ms | scheduler 7.00 |" in (root / "docs/benchmarks.md").read_text()
 
 
@@ -299,7 +318,7 @@ def test_bounds_are_recorded_apart_as_rates_with_their_ranges(root):
         return dataclasses.replace(result([1]), samples=samples)
 
     run = {"dht-bound-get": bound(1, 6, 7, Valkey=[4e5, 2e5, 3e5]), "dht-bound-restart": bound(2, 2, 2)}
-    results.record(run | {"dht-core-get": result([130] * 3)}, root)
+    pages.record(run | {"dht-core-get": result([130] * 3)}, root)
     page = (root / results.BOUNDS_PAGE).read_text()
     assert "| GET | 3,000 (500–3,500) | 500 (500–500) | 300 (200–400) |" in page
     assert "| GET | 1,000 (1,000–1,000) | 500 (500–500) |  |" in page

@@ -8,7 +8,7 @@ import sys
 from unittest import mock
 
 import pytest
-from benchmarks import loads, main, ratios, results, rounds, rows, slowdown, testbed, verdicts
+from benchmarks import loads, main, pages, ratios, results, rounds, rows, slowdown, testbed, verdicts
 from benchmarks.ratios import INVALID, MILLISECONDS, PER_CPU_SECOND, PER_TOTAL_CPU_SECOND
 from benchmarks.rows import runtime
 from benchmarks.setups import Row, Setup, Undivided
@@ -199,4 +199,4 @@ def test_program_is_compared_with_itself_but_not_recorded(option, others, tmp_pa
     assert list(run["dht-core-get"].samples) == ["dht", *(f"dht ({other})" for other in others)]
     assert "in up to 2 turns" in results.provenance(run)
     with pytest.raises(Unusable, match="with itself"):
-        results.record(run, tmp_path)
+        pages.record(run, tmp_path)

@@ -23,7 +23,7 @@ from benchmarks.rows import (
     scheduler,
     waves,
 )
-from benchmarks.setups import Setup, Tier, tool_of
+from benchmarks.setups import Setup, Tier, has_peer, tool_of
 from benchmarks.tools import Unusable
 
 TOPICS = [
@@ -48,19 +48,38 @@ for headline in HEADLINE:
 SUMMARY = {
     "runtime-echo-1": "The runtime: echo, one connection",
     "runtime-http-10000": "The runtime: hyper, 10,000 connections on one core",
+    "library-spawn-256": "The library: spawning and joining tasks",
+    "library-calls-256": "The library: calls to another core",
+    "library-counter-all-cores-64": "The library: the counting server above",
     "dht-default-get": "`dht`: GET, 50 connections",
     "dht-default-get16": "`dht`: GET, 50 connections with 16 pipelined requests each",
     "dht-ten-thousand": "`dht`: GET, 10,000 connections on one core",
     "dht-drivers-10000": "The same load: io_uring beside our own epoll driver",
+    "dht-sync-set": "`dht`: SET, 50 connections, with fsync on both sides",
+    "dht-sync-price": "The same load beside a Valkey that stores nothing",
     "balancer-default-http1": "`balancer`: proxied HTTP/1.1 requests",
     "faas-app-sync": "`faas`: tasks, with fsync on both sides",
 }
-# The patterns of the rows in docs/benchmarks.md.
-PUBLISHED = [
-    *HEADLINE,
-    *("runtime-", "dht-ten-thousand", "dht-tail-realtime", "-epoll-", "dht-drivers-", "dht-command-", "balancer-site-"),
-    *("dht-replicated-", "dht-failover", "balancer-kills", "scheduler-alone", "scheduler-workers", "scheduler-leaders"),
+# Every row with a peer is published, however it comes out, unless its name contains one of these patterns.
+UNPUBLISHED = [
+    # These repeat published rows with another client, or on one core.
+    *("-check", "dht-core-", "dht-celery-core", "dht-everyday-core-", "balancer-core-"),
+    # The experiment `latency` has this load at several rates.
+    "dht-paced-",
+    # On a shared machine, this row mostly measures the time slices of other processes.
+    "dht-tail-",
 ]
+# These rows have no peer, and are published too. The experiments have the recovery from kills.
+PUBLISHED_ALONE = ["dht-drivers-", dht_durable.PREFIX, dht_bounds.PREFIX, "scheduler-alone"]
+
+
+def is_published(setup: Setup, name: str) -> bool:
+    if has_peer(setup.contestants):
+        return not any(pattern in name for pattern in UNPUBLISHED)
+    return any(pattern in name for pattern in PUBLISHED_ALONE)
+
+
+PUBLISHED = [row.name for setup in SETUPS for row in setup.rows if is_published(setup, row.name)]
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})
 
 

@@ -2,6 +2,7 @@
 
 import collections
 import contextlib
+import gzip
 import os
 import re
 import shlex
@@ -45,7 +46,7 @@ STATIC_FILES = {"1kB": 1_000, "100kB": 100_000, "10MB": 10_000_000}
 BULK_BYTES_MIN = 100_000
 NGINX_FILES = """server {{
     listen 127.0.0.1:{port} backlog=4096 reuseport;
-    root .; sendfile on; tcp_nopush on; gzip on; gzip_comp_level 4; gzip_vary on;
+    root .; sendfile on; tcp_nopush on; gzip on; gzip_comp_level 4; gzip_vary on; gzip_static on;
     types {{ text/html html; }}
   }}
 """
@@ -149,7 +150,10 @@ def file_server(bed: Testbed, name: str) -> Server:
     if name == "balancer":
         options = f"serve --port {port} --admin-port 0 --files . --compress"
         return Server([bed.serve([bed.tools[name], *options.split()], port, files)], port, "http")
-    return Server([nginx(bed, NGINX_FILES.format(port=port), port, bed.cpus, files)], port, "http")
+    process = nginx(bed, NGINX_FILES.format(port=port), port, bed.cpus, files)
+    # The balancer caches the compressed page, so nginx gets a compressed copy.
+    Path(f"/proc/{process.pid}/cwd/page.html.gz").write_bytes(gzip.compress(files["page.html"].encode(), 4))
+    return Server([process], port, "http")
 
 
 def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150) -> Sample:

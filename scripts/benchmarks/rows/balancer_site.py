@@ -5,6 +5,7 @@ requests have the headers of a browser.
 """
 
 import argparse
+import gzip
 import math
 import random
 import shutil
@@ -48,6 +49,7 @@ NGINX_SITE = """gzip on; gzip_comp_level 4; gzip_types text/javascript applicati
     {listen} backlog=4096 reuseport; server_name localhost; access_log access.log combined buffer=32k;
     {routes}
     location /static {{}}
+    location = /static/app.js {{ gzip_static on; root {root}/compressed; }}
     location / {{
       proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection "";
       proxy_buffers 16 16k; client_body_buffer_size 256k;
@@ -85,6 +87,9 @@ def start_origin(bed: Testbed) -> Server:
     text, rng = Path(argparse.__file__).read_bytes(), random.Random(1)
     for name, size in (RANDOM_FILES | TEXT_FILES).items():
         (root / "static" / name).write_bytes(text[:size] if name in TEXT_FILES else rng.randbytes(size))
+    # The balancer caches the compressed script, so nginx gets a compressed copy, in a directory that only it uses.
+    (root / "compressed/static").mkdir(parents=True)
+    (root / "compressed/static/app.js.gz").write_bytes(gzip.compress((root / "static/app.js").read_bytes(), 4))
     for directory in [root / "images", bed.folder / "uploads"]:
         directory.mkdir()
         shutil.copy(root / "static/icon.png", directory)

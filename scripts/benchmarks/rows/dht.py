@@ -145,15 +145,12 @@ def routed_store(bed: Testbed, name: str) -> Server:
     return server
 
 
-def tail_store(bed: Testbed, name: str, policy: int = os.SCHED_OTHER) -> Server:
-    """Starts a store for `tail`. Until the testbed ends, new servers and clients have this scheduling policy."""
+def tail_store(bed: Testbed, name: str) -> Server:
+    """Starts a store for `tail`. The first call also measures the maximum rate of Valkey."""
     if bed.tools["Valkey"] not in VALKEY_RATES:
         valkey = store(bed, "Valkey")
         VALKEY_RATES[bed.tools["Valkey"]] = ten_thousand(bed, valkey)[PER_SECOND]
         valkey.processes[0].kill_tree()
-    bed.callback(os.sched_setscheduler, 0, os.sched_getscheduler(0), os.sched_getparam(0))
-    with contextlib.suppress(PermissionError):
-        os.sched_setscheduler(0, policy, os.sched_param(os.sched_get_priority_min(policy)))
     return store(bed, name)
 
 
@@ -161,7 +158,7 @@ def tail(bed: Testbed, server: Server) -> Sample:
     """Returns the p99 with 10,000 connections at half of Valkey's maximum rate."""
     rate = math.ceil(VALKEY_RATES[bed.tools["Valkey"]] / 2)
     sample = p99(bed, server, f"--rate {rate} -c 10000 --timeout 30s", length=5)
-    return sample | {"offered per second": rate, "real-time priority": os.sched_getparam(0).sched_priority}
+    return sample | {"offered per second": rate}
 
 
 def store_rows(prefix: str) -> list[Row]:
@@ -192,9 +189,6 @@ SETUPS = [
     ]),
     Setup("one core", ["dht", "Valkey"], tail_store, has_one_core=True, tools="Valkey", rows=[
         SlowSpecial("dht-tail-shared", "p99 with 10,000 connections at half of Valkey's rate", tail),
-    ]),
-    Setup("one core", ["dht", "Valkey"], partial(tail_store, policy=os.SCHED_RR), has_one_core=True, tools="Valkey", rows=[
-        SlowSpecial("dht-tail-realtime", "p99 with 10,000 connections, with real-time priority", tail),
     ]),
     Setup("epoll, all cores", THREADED_STORES, on_epoll(store), [
         Special("dht-epoll-get", "GET", gets),

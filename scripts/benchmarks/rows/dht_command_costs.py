@@ -97,9 +97,9 @@ OPERATIONS = {
     "script-writes": "eval WRITES 1 zbig #90000",
     "script-loop": "eval LOOP 0",
     "script-text": "eval TEXT 0 RECORD",
-    "info": "info",
-    "client-list": "client list",
 }
+# Monitoring tools send these commands one at a time. A pipeline would hide the cost of each wake-up.
+UNPIPELINED = {"info": "info", "client-list": "client list"}
 FILL_DEPTH = 1000
 TRIAL_DEPTH = 20
 # The first trial of an operation is cold, and would make its batches too small.
@@ -177,11 +177,11 @@ def filled_store(bed: Testbed, name: str) -> Server:
     return server
 
 
-def cost(bed: Testbed, server: Server, operation: str) -> Sample:
+def cost(bed: Testbed, server: Server, operation: str, depth_max: int = DEPTH_MAX) -> Sample:
     trials = random_batches.__wrapped__(operation, TRIAL_DEPTH, 1 if operation in trial_seconds else TRIALS, 0)
     fastest = min(cpu_seconds_for(server, [batch]) for batch in trials)
     seconds = trial_seconds.setdefault(operation, fastest / TRIAL_DEPTH)
-    depth = max(1, min(DEPTH_MAX, int(BATCH_SECONDS / seconds)))
+    depth = max(1, min(depth_max, int(BATCH_SECONDS / seconds)))
     count = max(BATCHES_MIN, min(BATCHES_MAX, int(LENGTH * bed.seconds / seconds / depth)))
     # The first half is the warm-up. It also creates most of the keys that the operation writes.
     batches = random_batches(operation, depth, 2 * count, bed.seed)
@@ -193,5 +193,9 @@ SETUPS = [
     Setup("pipelined", STORES, filled_store, [
         Special(f"dht-command-{name}", f"`{operation}`", partial(cost, operation=operation), "")
         for name, operation in OPERATIONS.items()
+    ]),
+    Setup("one at a time", STORES, filled_store, [
+        Special(f"dht-command-{name}", f"`{operation}`", partial(cost, operation=operation, depth_max=1), "")
+        for name, operation in UNPIPELINED.items()
     ]),
 ]  # fmt: skip
