@@ -173,6 +173,12 @@ PROXYING = {
         ],
         {"/a/?size=0&status=302&Location=/in": 302, "/b/?size=0&status=302&Location=http://WEB/in": 302},
     ),
+    "named-upstream": Translation(
+        f"location / {{ {PROXY} proxy_set_header Host backend; proxy_redirect http://backend/ /; }}",
+        WEB + "request-header = 'Host: backend'\nresponse-header = '~Location: ^http://backend/ -> /'",
+        [],
+        {"/?size=0&status=302&Location=http://backend/in": 302},
+    ),
     "read-timeout": Translation(
         f"location / {{ {PROXY} proxy_read_timeout 100ms; }}", WEB + 'response-timeout = "100ms"', [], {"/silent": 504}
     ),
@@ -248,6 +254,12 @@ FILES_AND_RESPONSES = {
         WEB + SITE + 'fallback = "none"',
         [],
         {"/app.js": 200, "/docs/": 200, "/about": 404},
+    ),
+    "try-files-only-pages": Translation(
+        "location / { try_files $uri.html =404; }",
+        SITE,
+        ["path = '/', rewrite = '{path}.html'"],
+        {"/about": 200, "/about.html": 404, "/app.js": 404, "/docs/home.txt": 404},
     ),
     "try-files-upstream": Translation(
         f"location / {{ try_files $uri @web; }} location @web {{ {PROXY} }}",
