@@ -24,6 +24,11 @@ def broken(page: pathlib.Path) -> Iterator[str]:
             yield f"links {file}#{heading}, a heading that does not exist"
 
 
+def linked_pages(page: pathlib.Path) -> set[pathlib.Path]:
+    files = (file for file, _ in LINK.findall(BLOCK.sub("", page.read_text())))
+    return {(page.parent / file).resolve() for file in files if file.endswith(".md")}
+
+
 def headings(page: pathlib.Path) -> set[str]:
     """Returns the anchors of a page as GitHub forms them: lower case, hyphens for spaces, and no punctuation."""
     found = HEADING.findall(BLOCK.sub("", page.read_text()))

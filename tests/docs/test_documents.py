@@ -97,6 +97,12 @@ def test_links_of_pages_outside_the_manual_work_in_the_repository():
     assert not failures, "\n".join(failures)
 
 
+def test_every_page_is_within_two_clicks_of_the_index():
+    first = links.linked_pages(ROOT / "docs/README.md")
+    reached = first.union(*map(links.linked_pages, first))
+    assert not {page.resolve() for page in [*ROOT.glob("docs/**/*.md"), *GUIDE.glob("*.md")]} - reached
+
+
 @pytest.mark.root
 @pytest.mark.parametrize("page", shell.pages_with_commands())
 def test_commands_print_what_the_page_shows(page):

@@ -10,6 +10,9 @@ macro_rules! page {
 #[cfg(feature = "http")]
 #[doc = page!("tasks")]
 pub mod tasks {}
+#[cfg(feature = "http")]
+#[doc = page!("tokio")]
+pub mod tokio {}
 #[cfg(feature = "tasks")]
 #[doc = page!("wal")]
 pub mod wal {}
