@@ -107,10 +107,10 @@ def test_kills_lose_no_acknowledged_record(tmp_path):
             with load(port, producers):
                 broker.kill_tree()
             assert "cannot" not in broker.logged()
-    numbers = [int(path.stem) for path in tmp_path.glob("*/*.log")]
+    numbers = [int(path.stem) for path in tmp_path.glob("*/0*.wal")]
     acknowledged = sum(producer.acknowledged for producer in producers)
     print(f"{KILLS} kills, {acknowledged} acknowledged records, {len(numbers)} segments up to number {max(numbers)}")
-    assert len(list(tmp_path.glob("*/0.log"))) < PARTITIONS, "no compaction has run"
+    assert len(list(tmp_path.glob("*/00000000.wal"))) < PARTITIONS, "no compaction has run"
 
 
 def test_a_stop_under_load_succeeds_and_loses_nothing(tmp_path):

@@ -24,6 +24,7 @@
 //! |---|---|
 //! | start | `#[ringwise::main]`, or `Builder` |
 //! | run tasks, and use timers, sockets, files and channels | `task`, `time`, `net`, `fs`, `sync` and `signal`, which have tokio's names |
+//! | make changes durable | [a write-ahead log](guide::wal) |
 //! | divide data among the cores, and call it | [shards](guide::shards) |
 //! | test with simulated time, networks, disks and faults | [`#[ringwise::test]` and `#[ringwise::simulation]`](guide::testing) |
 //! | serve HTTP, and store tables | [an app](guide::web) |

@@ -34,7 +34,7 @@ def write(folder):
             publish(ask, records, topic, "first", f"the start of {topic}")
             for number in range(RECORDS):
                 publish(ask, records, topic, f"key{number % KEYS}", f"{number} {'x' * 3 * number}")
-        until(lambda: any(not (each / "0.log").exists() for each in folder.glob("*/")), "a compaction")
+        until(lambda: any(not (each / "00000000.wal").exists() for each in folder.glob("*/")), "a compaction")
     return {"records": records}
 
 

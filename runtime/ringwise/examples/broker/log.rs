@@ -1,141 +1,143 @@
-//! The log of one partition: recovery, group commit and compaction. It lives on one core.
+//! The records of one partition, in a write-ahead log with an index in memory. It lives on one core.
 
-use crate::index::Index;
-use crate::segment::{MARK_BYTES, Record, Segment, segment_numbers};
 use ringwise::task::{Group, JoinHandle, yield_now};
-use ringwise::{fs, sync::Mutex};
+use ringwise::{LogPosition, wal::Options, wal::Wal};
 use std::cell::{Cell, RefCell};
-use std::{io, mem, path::PathBuf, rc::Rc};
+use std::{collections::BTreeMap, io, path::PathBuf, rc::Rc};
 
-/// A compaction copies this many records with one sync, which bounds the time for which it occupies the core.
+/// A compaction syncs after this many records, which bounds its memory.
 const COPIES_MAX: usize = 256;
-const EMFILE: i32 = 24;
 
-#[derive(Default)]
 pub(crate) struct Log {
-    directory: PathBuf,
+    wal: Wal,
     segment_bytes: u64,
-    /// The segments, oldest first. Their numbers have no gaps, because they are created under this lock and removed in order.
-    segments: Mutex<Vec<Rc<Segment>>>,
     index: RefCell<Index>,
     next_offset: Cell<u64>,
-    /// The records for the next commit. Each client has at most one here.
-    pending: RefCell<Vec<Record>>,
-    /// The segment that takes new records, or `None` after a failed commit. A commit holds this lock.
-    active: Mutex<Option<Rc<Segment>>>,
     compaction: RefCell<Option<JoinHandle<io::Result<()>>>>,
+}
+
+/// It knows only durable records, so readers never see one that a power cut could undo.
+#[derive(Default)]
+struct Index {
+    /// The offset and the position of each live record, by its topic and key.
+    newest: BTreeMap<(String, String), (u64, LogPosition)>,
+    /// The position and the size of each live record, by its topic and offset.
+    places: BTreeMap<(String, u64), (LogPosition, usize)>,
+    live_bytes: usize,
+}
+
+/// Splits a stored record into its offset, topic, key and value.
+fn parse(record: &[u8]) -> io::Result<(u64, &str, &str, &str)> {
+    match str::from_utf8(record).map_err(io::Error::other)?.splitn(4, ' ').collect::<Vec<_>>()[..] {
+        [offset, topic, key, value] => Ok((offset.parse().map_err(io::Error::other)?, topic, key, value)),
+        _ => Err(io::Error::other("the log has a record of another program")),
+    }
 }
 
 impl Log {
     pub(crate) async fn open(directory: PathBuf, segment_bytes: u64) -> io::Result<Rc<Self>> {
-        fs::create_dir_all_synced(&directory).await?;
-        // A killed broker may have left names that are not yet durable.
-        fs::sync_dir(&directory).await?;
-        let mut log = Self { directory, segment_bytes, ..Self::default() };
-        for number in segment_numbers(&log.directory).await? {
-            let segment = Rc::new(Segment::open(&log.directory, number).await?);
-            log.index.get_mut().insert(&segment, segment.recover().await?);
-            log.segments.get_mut().push(segment);
+        let wal = Options::default().segment_bytes(segment_bytes).open(&directory).await?;
+        crate::import::import_old_segments(&directory, &wal).await?;
+        let log = Self {
+            wal,
+            segment_bytes,
+            index: RefCell::default(),
+            next_offset: 0.into(),
+            compaction: None.into(),
+        };
+        let mut reader = log.wal.read(log.wal.start());
+        while let Some((position, record)) = reader.next().await? {
+            log.insert(position, record)?;
         }
-        let last = log.segments.get_mut().last().cloned();
-        *log.active.get_mut() = Some(if let Some(last) = last { last } else { log.add_segment().await? });
-        log.next_offset.set(log.index.get_mut().next_offset);
         Ok(Rc::new(log))
     }
 
     /// Returns the offset of a new record once it is durable.
-    pub(crate) async fn publish(self: &Rc<Self>, record: Record) -> io::Result<u64> {
+    pub(crate) async fn publish(self: &Rc<Self>, topic_key_value: &str) -> io::Result<u64> {
         let offset = self.next_offset.replace(self.next_offset.get() + 1);
-        self.pending.borrow_mut().push(Record { offset, ..record });
-        let mut active = self.active.lock().await;
-        // An earlier holder of the lock may have committed this record together with its own.
-        if offset >= self.index.borrow().next_offset {
-            let batch = self.pending.take();
-            // An error skips the last statement, so the log stays without a segment and refuses all further records.
-            let mut segment = active.take().ok_or_else(failed)?;
-            let number = segment.number;
-            let appended = self.append(&mut segment, batch).await;
-            appended.inspect_err(|error| eprintln!("cannot commit: {error}"))?;
-            if segment.number != number {
-                self.maybe_compact(segment.number).await;
-            }
-            *active = Some(segment);
-        }
+        self.store(&[format!("{offset} {topic_key_value}").into()]).await?;
+        self.maybe_compact();
         Ok(offset)
     }
 
-    /// Returns a topic's first record at or after an offset.
-    pub(crate) async fn read(&self, topic: String, offset: u64) -> io::Result<Option<Record>> {
-        let Some((segment, bytes)) = self.index.borrow().find(&topic, offset) else { return Ok(None) };
-        Ok(segment.read(bytes.clone(), bytes.end).await?.pop().map(|(record, _)| record))
+    async fn store(&self, records: &[Vec<u8>]) -> io::Result<()> {
+        let positions: Vec<_> =
+            records.iter().map(|record| self.wal.append(record)).collect::<Result<_, _>>()?;
+        self.wal.sync().await?;
+        positions.into_iter().zip(records).try_for_each(|(position, record)| self.insert(position, record))
     }
 
-    /// Cancels the compaction, which is as harmless as a crash. Fails if a commit has failed.
-    pub(crate) async fn close(&self) -> io::Result<()> {
-        self.compaction.take().inspect(JoinHandle::abort);
-        self.active.lock().await.take().map(drop).ok_or_else(failed)
-    }
-
-    /// Commits records to a segment, which it first replaces if it is full.
-    async fn append(&self, segment: &mut Rc<Segment>, records: Vec<Record>) -> io::Result<()> {
-        if segment.length.get() >= self.segment_bytes {
-            match self.add_segment().await {
-                // While clients use up the file descriptors, the full segment keeps growing.
-                Err(error) if error.raw_os_error() == Some(EMFILE) => {}
-                added => *segment = added?,
+    /// Returns the offset, the key and the value of a topic's first record at or after an offset.
+    pub(crate) async fn read(&self, topic: String, offset: u64) -> io::Result<Option<String>> {
+        let range = (topic.clone(), offset)..=(topic, u64::MAX);
+        loop {
+            let Some((_, &(position, _))) = self.index.borrow().places.range(range.clone()).next() else {
+                return Ok(None);
+            };
+            match self.wal.read(position).next().await {
+                // A compaction has moved the record meanwhile.
+                Err(_) if position < self.wal.start() => {}
+                found => {
+                    let (offset, _, key, value) = parse(found?.expect("the index has durable records").1)?;
+                    return Ok(Some(format!("{offset} {key} {value}")));
+                }
             }
         }
-        let stored = segment.append(records).await?;
-        self.index.borrow_mut().insert(segment, stored);
+    }
+
+    /// Cancels the compaction, which is as harmless as a crash. Fails if a write has failed.
+    pub(crate) async fn close(&self) -> io::Result<()> {
+        self.compaction.take().inspect(JoinHandle::abort);
+        self.wal.close().await
+    }
+
+    /// Whether the index knows neither a newer record with the same key, nor a later copy.
+    fn is_live(&self, position: LogPosition, record: &[u8]) -> io::Result<bool> {
+        let (offset, topic, key, _) = parse(record)?;
+        Ok(self.index.borrow().newest.get(&(topic.into(), key.into())) <= Some(&(offset, position)))
+    }
+
+    fn insert(&self, position: LogPosition, record: &[u8]) -> io::Result<()> {
+        let (offset, topic, key, _) = parse(record)?;
+        self.next_offset.update(|next| next.max(offset + 1));
+        if self.is_live(position, record)? {
+            let index = &mut *self.index.borrow_mut();
+            let replaced = index.newest.insert((topic.into(), key.into()), (offset, position));
+            let replaced = replaced.and_then(|(offset, _)| index.places.remove(&(topic.into(), offset)));
+            index.live_bytes = index.live_bytes + record.len() - replaced.map_or(0, |(_, bytes)| bytes);
+            index.places.insert((topic.into(), offset), (position, record.len()));
+        }
         Ok(())
     }
 
-    async fn add_segment(&self) -> io::Result<Rc<Segment>> {
-        let mut segments = self.segments.lock().await;
-        let number = segments.last().map_or(0, |last| last.number + 1);
-        let segment = Rc::new(Segment::create(&self.directory, number).await?);
-        segments.push(segment.clone());
-        Ok(segment)
-    }
-
-    /// Starts a compaction of the segments before the active one, if most of their bytes belong to replaced records.
-    async fn maybe_compact(self: &Rc<Self>, active: u64) {
+    /// Starts a compaction if most of the log consists of replaced records.
+    fn maybe_compact(self: &Rc<Self>) {
         let is_idle = self.compaction.borrow().as_ref().is_none_or(JoinHandle::is_finished);
-        let mut old = self.segments.lock().await.clone();
-        old.retain(|segment| segment.number < active);
-        let bytes: u64 = old.iter().map(|segment| segment.length.get()).sum();
-        if is_idle && bytes > 2 * self.index.borrow().live_bytes {
+        // The factor leaves room for the 8 bytes that the log adds to each record.
+        let bytes_max = 3 * self.index.borrow().live_bytes as u64 + self.segment_bytes;
+        if is_idle && self.wal.durable().0 - self.wal.start().0 > bytes_max {
             let log = self.clone();
-            let task = async move {
-                log.compact(old).await.inspect_err(|error| eprintln!("cannot compact: {error}"))
-            };
+            let task =
+                async move { log.compact().await.inspect_err(|error| eprintln!("cannot compact: {error}")) };
             self.compaction.replace(Some(Group::new(5).disk_requests_max(1).spawn(task)));
         }
     }
 
-    /// Copies the live records of each old segment, and only then removes it. A crash in between leaves two copies of some records.
-    async fn compact(&self, old: Vec<Rc<Segment>>) -> io::Result<()> {
-        let mut output = self.add_segment().await?;
-        for segment in old {
-            let mut live = Vec::new();
-            for stored in segment.read(MARK_BYTES..segment.length.get(), segment.length.get()).await? {
-                if self.index.borrow().is_live(&segment, &stored) {
-                    live.push(stored.0);
-                }
-                if live.len() == COPIES_MAX {
-                    self.append(&mut output, mem::take(&mut live)).await?;
-                }
-                yield_now().await;
+    /// Appends the live records again, and only then truncates the log. A crash in between leaves two copies of some records.
+    async fn compact(&self) -> io::Result<()> {
+        let end = self.wal.durable();
+        let mut reader = self.wal.read(self.wal.start());
+        let mut live = Vec::new();
+        while let Some((position, record)) = reader.next().await?.filter(|(position, _)| *position < end) {
+            if self.is_live(position, record)? {
+                live.push(record.to_vec());
             }
-            self.append(&mut output, live).await?;
-            fs::remove_file(&segment.path).await?;
-            self.segments.lock().await.remove(0);
-            fs::sync_dir(&self.directory).await?;
+            if live.len() == COPIES_MAX {
+                self.store(&std::mem::take(&mut live)).await?;
+            }
+            yield_now().await;
         }
-        Ok(())
+        self.store(&live).await?;
+        self.wal.truncate(end).await
     }
-}
-
-fn failed() -> io::Error {
-    io::Error::other("a write to this partition has failed; repair the disk, and restart the broker")
 }

@@ -5,9 +5,8 @@
 //! printf 'PUB prices tea 3 euros\nREAD prices 0\n' | nc -N 127.0.0.1 7000
 //! ```
 
-mod index;
+mod import;
 mod log;
-mod segment;
 mod server;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! Starts and stops the partitions, and passes each request to the partition of its topic.
 
-use crate::{log::Log, segment::Record, segment::replace_file};
+use crate::log::Log;
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::task::{cores, delay_shutdown, spawn, spawn_on, until_shutdown};
 use ringwise::{fs, fs::File, shards::Sharded, signal, time::timeout};
@@ -42,13 +42,21 @@ async fn claim_directory(config: &Config) -> io::Result<File> {
     let locked = timeout(Duration::from_secs(2), directory.lock()).await;
     locked.map_err(|_| io::Error::other("another broker uses the directory"))??;
     let path = config.directory.join("partitions");
-    if !fs::try_exists(&path).await? {
-        replace_file(&path, &config.partitions.to_string()).await?;
+    let wanted = format!("{} (format 2)", config.partitions);
+    let stored = if fs::try_exists(&path).await? { Some(fs::read_to_string(&path).await?) } else { None };
+    if let Some(count) = stored.as_deref().and_then(|stored| stored.split(' ').next())
+        && count != config.partitions.to_string()
+    {
+        return Err(io::Error::other(format!("the directory has {count} partitions; use that number")));
     }
-    let stored = fs::read_to_string(&path).await?;
-    if stored != config.partitions.to_string() {
-        return Err(io::Error::other(format!("the directory has {stored} partitions; use that number")));
+    // The format keeps an older broker out, which would find no records. A power cut leaves the old file or the new one.
+    if stored.as_ref() != Some(&wanted) {
+        let file = File::create(path.with_extension("new")).await?;
+        file.write_all_at(wanted.as_bytes(), 0).await?;
+        file.sync_data().await?;
+        fs::rename(path.with_extension("new"), path).await?;
     }
+    directory.sync_all().await?;
     Ok(directory)
 }
 
@@ -87,14 +95,14 @@ async fn execute(line: &[u8], logs: &Logs) -> io::Result<String> {
     let line = str::from_utf8(line).map_err(io::Error::other)?;
     match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
         ["PUB", topic, key, value] if !topic.is_empty() && !key.is_empty() => {
-            let record = Record { offset: 0, topic: topic.into(), key: key.into(), value: value.into() };
-            let offset = logs.call(topic, async move |log| log.publish(record).await).await?;
+            let record = format!("{topic} {key} {value}");
+            let offset = logs.call(topic, async move |log| log.publish(&record).await).await?;
             Ok(format!("OK {offset}\n"))
         }
         ["READ", topic, offset] => {
             let (name, offset) = (topic.to_owned(), offset.parse().map_err(io::Error::other)?);
             let found = logs.call(topic, async move |log| log.read(name, offset).await).await?;
-            Ok(found.map_or("END\n".into(), |it| format!("RECORD {} {} {}\n", it.offset, it.key, it.value)))
+            Ok(found.map_or("END\n".into(), |record| format!("RECORD {record}\n")))
         }
         _ => Err(io::Error::other("expected PUB TOPIC KEY VALUE, or READ TOPIC OFFSET")),
     }

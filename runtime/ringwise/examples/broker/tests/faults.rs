@@ -1,14 +1,21 @@
-//! Failing and damaged disks, bad requests, and the graceful stop.
+//! Failing disks, old directories, bad requests, and the graceful stop.
 
 use super::{Model, ask, broker, check, crash_under_load};
 use ringwise::sim::Faults;
-use ringwise::task::spawn;
+use ringwise::task::{random, spawn};
 use ringwise::time::{Duration, Instant, sleep, timeout};
 use ringwise::world::{self, Node, World};
 use std::{cell::Cell, io, rc::Rc};
 
 const ADDRESS: &str = "broker:7000";
-const SEGMENT: &str = "data/0/0.log";
+const OLD_SEGMENT: &str = "data/0/0.log";
+
+/// Returns a segment of Ringwise 0.1.6, in which all records are synced.
+fn old_segment(records: &[&str]) -> Vec<u8> {
+    let seal = |text: &str| format!("{:08x} {text}\n", crc32fast::hash(text.as_bytes()));
+    let lines: String = records.iter().map(|record| seal(record)).collect();
+    (seal(&format!("{:020}", 30 + lines.len())) + &lines).into()
+}
 
 /// A broker with one partition, whose start may fail.
 struct Fallible {
@@ -17,17 +24,12 @@ struct Fallible {
 }
 
 impl Fallible {
-    /// Stores two records, and kills the broker. Also returns the segment.
-    async fn with_two_records(world: &World) -> io::Result<(Self, Vec<u8>)> {
+    async fn stopped(world: &World) -> Self {
         let error = Rc::new(Cell::new(None));
         let own = error.clone();
         let node = world.node("broker", async move || own.set(broker(1).await.err()));
-        let mut client = world.connect(ADDRESS).await;
-        assert_eq!(ask(&mut client, "PUB t a 1").await?, "OK 0");
-        assert_eq!(ask(&mut client, "PUB t b 2").await?, "OK 1");
         node.kill().await;
-        let segment = node.read_file(SEGMENT).await.unwrap();
-        Ok((Self { node, error }, segment))
+        Self { node, error }
     }
 
     /// Restarts the broker, and returns the reason for which it refuses to start.
@@ -61,38 +63,45 @@ async fn requests_get_their_replies(world: World) -> io::Result<()> {
     Ok(())
 }
 
-#[ringwise::simulation(seeds = 1)]
-async fn a_torn_tail_is_cut_off(world: World) -> io::Result<()> {
-    let (Fallible { node, .. }, intact) = Fallible::with_two_records(&world).await?;
-    node.write_file(SEGMENT, [&intact[..], b"0123abcd 2 t c\0\0\0"].concat()).await;
+#[ringwise::simulation(seeds = 30)]
+async fn old_segments_are_imported_through_power_cuts(world: World) -> io::Result<()> {
+    let Fallible { node, .. } = Fallible::stopped(&world).await;
+    node.write_file("data/partitions", "1").await;
+    node.write_file(OLD_SEGMENT, old_segment(&["2 t a new", "1 t b 2"])).await;
+    let torn = [&old_segment(&["0 t a old"])[..], b"0123abcd 3 t c\0\0\0"].concat();
+    node.write_file("data/0/1.log", torn).await;
+    for _ in 0..3 {
+        node.restart().await;
+        sleep(Duration::from_micros(random() % 40_000)).await;
+        node.power_cut().await;
+    }
     node.restart().await;
     let mut client = world.connect(ADDRESS).await;
-    assert_eq!(node.read_file(SEGMENT).await.unwrap(), intact);
-    assert_eq!(ask(&mut client, "PUB t c 3").await?, "OK 2");
+    assert_eq!(ask(&mut client, "READ t 0").await?, "RECORD 1 b 2");
+    assert_eq!(ask(&mut client, "READ t 2").await?, "RECORD 2 a new");
+    assert_eq!(ask(&mut client, "PUB t c 3").await?, "OK 3");
+    assert_eq!(node.read_file(OLD_SEGMENT).await, None);
     Ok(())
 }
 
 #[ringwise::simulation(seeds = 1)]
-async fn damage_at_any_byte_is_refused_and_left_alone(world: World) -> io::Result<()> {
-    let (broker, intact) = Fallible::with_two_records(&world).await?;
+async fn damaged_or_missing_old_segments_are_refused(world: World) {
+    let broker = Fallible::stopped(&world).await;
+    let intact = old_segment(&["0 t a 1", "1 t b 2"]);
     for position in 0..intact.len() {
         let mut flipped = intact.clone();
         flipped[position] ^= 0x20;
         for damaged in [&flipped[..], &intact[..position]] {
-            broker.node.write_file(SEGMENT, damaged).await;
-            assert!(broker.refusal().await.contains("0.log\" is damaged"));
-            assert_eq!(broker.node.read_file(SEGMENT).await.unwrap(), damaged);
+            broker.node.write_file(OLD_SEGMENT, damaged).await;
+            assert!(broker.refusal().await.contains("0.log\" is missing or damaged"));
+            assert_eq!(broker.node.read_file(OLD_SEGMENT).await.unwrap(), damaged);
         }
     }
-    Ok(())
-}
-
-#[ringwise::simulation(seeds = 1)]
-async fn a_missing_segment_is_refused(world: World) -> io::Result<()> {
-    let (broker, intact) = Fallible::with_two_records(&world).await?;
+    broker.node.write_file(OLD_SEGMENT, intact.clone()).await;
     broker.node.write_file("data/0/2.log", intact).await;
-    assert!(broker.refusal().await.contains("1.log"));
-    Ok(())
+    for _ in 0..2 {
+        assert!(broker.refusal().await.contains("1.log"));
+    }
 }
 
 #[ringwise::simulation(seeds = 1)]
@@ -111,9 +120,10 @@ async fn a_failed_write_ends_the_writes_but_not_the_reads(world: World) -> io::R
 /// A kill keeps the page cache, which may hold bytes that a failed sync has lost. Only a later power cut reveals that.
 #[ringwise::simulation(seeds = 40, faults = Faults { disk_fails: 15, ..Faults::none() })]
 async fn failed_syncs_lose_no_acknowledged_record(world: World) -> io::Result<()> {
-    const EIO: i32 = 5;
     let node = world.node("broker", async || {
-        broker(1).await.unwrap_or_else(|error| assert_eq!(error.raw_os_error(), Some(EIO), "{error}"));
+        broker(1)
+            .await
+            .unwrap_or_else(|error| assert!(error.to_string().ends_with("(os error 5)"), "{error}"));
     });
     let model = Model::default();
     for round in 0..8 {
@@ -141,7 +151,7 @@ fn the_load_of_the_tests_causes_compactions() {
         for round in 0..3 {
             crash_under_load(&world, &node, round, &Model::default(), Node::power_cut).await;
         }
-        let has_compacted = node.read_file(SEGMENT).await.is_none();
+        let has_compacted = node.read_file("data/0/00000000.wal").await.is_none();
         own.update(|count| count + u32::from(has_compacted));
     });
     assert!(compactions.get() > 0);
@@ -160,7 +170,7 @@ async fn concurrent_records_share_a_sync_and_a_stop_answers_them(world: World) -
     sleep(Duration::from_millis(100)).await;
     let began = Instant::now();
     node.terminate().await;
-    // A commit takes 1.5 s of virtual time, so twenty separate ones would not end in time.
+    // A commit takes 0.5 s of virtual time, so twenty separate ones would not end in time.
     assert!(began.elapsed() < Duration::from_secs(5));
     assert_eq!(idle.next_chunk().await?, None);
     for reply in replies {
@@ -175,8 +185,6 @@ fn the_guide_quotes_this_example() {
         include_str!("../main.rs"),
         include_str!("../server.rs"),
         include_str!("../log.rs"),
-        include_str!("../index.rs"),
-        include_str!("../segment.rs"),
         include_str!("../tests.rs"),
     ];
     let unindent = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");

@@ -76,6 +76,8 @@ async fn only_the_last_group_can_be_torn() -> io::Result<()> {
     assert_refused(FILES[2], &segment).await?;
     segment[USED_BYTES - 31] ^= 1;
     segment[USED_BYTES - 30] ^= 1;
+    // The later blocks of a torn write must not pass for records once the log has grown up to them.
+    segment.extend([1; 5000]);
     fs::write(FILES[2], segment).await?;
     assert_eq!(recover().await?.len(), 5);
     assert!(fs::read(FILES[2]).await?[USED_BYTES - 30..].iter().all(|byte| *byte == 0));
