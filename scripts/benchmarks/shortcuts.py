@@ -69,8 +69,6 @@ LOW_RATE_SERVICES = {
 IDLE_ROWS = ("dht-idle-empty", "balancer-idle")
 # These options are accepted with a warning, but have no effect on the rows.
 IGNORED = {"dht-hops": ["--requests", "--latency-requests"], "spread": ["--drawn"]}
-# The subcommands of scripts/peers whose programs no longer exist, and the pages with their results.
-SETTLED = {"hops": "runtime/decisions/channels.md", "driver": "runtime/decisions/driver.md"}
 MOVED = {
     name: name.replace("durable", "log,dht-sync") for name in ["dht", "dht-memory", "dht-durable", "balancer", "faas"]
 }
@@ -213,9 +211,6 @@ def draw_spread(run: results.Run, folder: Path) -> None:
 
 def peers(words: list[str]) -> int:
     name = words[0] if words else ""
-    if name in SETTLED:
-        print(f"This question is settled. {SETTLED[name]} has the results, and names the commit with the program.")
-        return 0
     if name in MOVED:
         raise Unusable(f"This benchmark has moved. Run: scripts/bench --only {MOVED[name]}")
     return run_shortcut("peers", PEERS, words)

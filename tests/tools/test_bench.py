@@ -334,12 +334,6 @@ def test_row_names_are_unique():
     assert len(set(rows.NAMES)) == len(rows.NAMES)
 
 
-@pytest.mark.parametrize("name", ["hops", "driver"])
-def test_settled_benchmarks_name_the_page_with_their_results(name):
-    [page] = [word for word in bench(name, command="peers").split() if word.endswith(".md")]
-    assert f"scripts/peers {name}" in (ROOT / page).read_text()
-
-
 @pytest.mark.parametrize("is_log", [True, False])
 @pytest.mark.parametrize("values", [[], [0], [5, 5], [0.05, 3000], [1e12]])
 def test_axis_spans_its_values(values, is_log):
