@@ -93,7 +93,9 @@ def test_links_of_pages_outside_the_manual_work_in_the_repository():
     ]
     pages += GUIDE.glob("*.md")
     failures = [f"{page.relative_to(ROOT)} {failure}" for page in pages for failure in links.broken(page)]
-    failures += [f"{page.name}: {failure}" for page in GUIDE.glob("*.md") for failure in stale_copies(page.read_text())]
+    for page in GUIDE.glob("*.md"):
+        text = page.read_text()
+        failures += [f"{page.name}: {failure}" for failure in [*stale_copies(text), *typed_figures(text)]]
     assert not failures, "\n".join(failures)
 
 
