@@ -238,6 +238,12 @@ impl ArchivedMessage {
         matches!(&self.body, ArchivedBody::Append { entries, .. } if !entries.is_empty())
     }
 
+    /// Returns whether the message only answers a heartbeat, and is therefore no sign of activity in the group.
+    #[must_use]
+    pub fn is_heartbeat_response(&self) -> bool {
+        matches!(self.body, ArchivedBody::HeartbeatResponse { .. })
+    }
+
     /// Deserializes and validates the message.
     pub(crate) fn read(&self) -> Result<Message, ParseError> {
         let message = rkyv::deserialize::<Message, Error>(self).ok();

@@ -28,6 +28,9 @@ pub mod background {}
 #[cfg(feature = "shards")]
 #[doc = page!("shards")]
 pub mod shards {}
+#[cfg(feature = "cluster")]
+#[doc = page!("cluster")]
+pub mod cluster {}
 #[cfg(feature = "http")]
 #[doc = page!("web")]
 ///

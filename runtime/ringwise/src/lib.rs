@@ -65,6 +65,8 @@ pub mod app;
 pub mod axum;
 #[cfg(feature = "tasks")]
 pub mod background;
+#[cfg(feature = "cluster")]
+pub mod cluster;
 mod durable_map;
 mod error;
 #[cfg(feature = "tasks")]

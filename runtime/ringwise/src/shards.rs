@@ -23,6 +23,8 @@ mod lifecycle;
 mod members;
 
 pub use answer::Call;
+#[cfg(feature = "cluster")]
+pub(crate) use layout::cores_of_partitions;
 
 use crate::executor::LocalCore;
 use crate::executor::jobs::JOB_BYTES;

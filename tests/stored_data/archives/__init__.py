@@ -4,10 +4,10 @@ A writer fills a folder, and returns facts about its content. A reader gets the 
 returns the items that differ. A reader must also accept the facts of all earlier releases.
 """
 
-from stored_data.archives import balancer, broker, dht_keys, dht_nodes, dht_volumes, faas, library, scheduler
+from stored_data.archives import balancer, broker, cluster, dht_keys, dht_nodes, dht_volumes, faas, library, scheduler
 
 ARCHIVES = {
     name: pair
-    for module in (dht_keys, dht_nodes, dht_volumes, faas, scheduler, balancer, library, broker)
+    for module in (dht_keys, dht_nodes, dht_volumes, faas, scheduler, balancer, library, broker, cluster)
     for name, pair in module.ARCHIVES.items()
 }

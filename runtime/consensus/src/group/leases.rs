@@ -14,11 +14,16 @@ impl Group {
     /// Enables leases. Every node of the group must call this method right after its group has started, and all nodes
     /// must use the same election timeout.
     ///
-    /// This method also tunes the group for a high rate of proposals: followers learn of a commit from the next append
-    /// or heartbeat, instead of from a separate message.
+    /// This method also [delays the notices of commits](Self::delay_commit_notices).
     pub fn enable_leases(&mut self) {
         self.votes_withheld_until = Some(self.time.now);
         self.withhold_votes();
+        self.delay_commit_notices();
+    }
+
+    /// Tunes a started group for a high rate of proposals: followers learn of a commit from the next append or heartbeat, instead of
+    /// from a separate message.
+    pub fn delay_commit_notices(&mut self) {
         self.raft().skip_bcast_commit(true);
     }
 

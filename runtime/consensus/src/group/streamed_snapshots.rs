@@ -72,8 +72,6 @@ impl Group {
     ///
     /// After storing the record, pass no messages or timer events to the group until you have called
     /// [`restore_streamed`](Self::restore_streamed).
-    ///
-    /// The group must come from [`resume`](Self::resume). The record omits the identity that other constructors can give a node.
     #[must_use]
     pub fn restoration(&self, SnapshotPosition(meta): &SnapshotPosition) -> Option<Vec<u8>> {
         let node = self.running_node()?;
@@ -82,7 +80,8 @@ impl Group {
         let is_needed = meta.index > log.committed && !log.match_term(meta.index, meta.term);
         (meta.is_valid() && is_member && is_needed && meta.term <= node.raft.term).then(|| {
             let hard = Hard { term: node.raft.term, vote: node.raft.vote, commit: meta.index };
-            Record::Base { identity: None, hard, meta: meta.clone(), entries: Vec::new() }.write()
+            let identity = self.membership.as_ref().map(|membership| membership.identity().clone());
+            Record::Base { identity, hard, meta: meta.clone(), entries: Vec::new() }.write()
         })
     }
 
@@ -91,7 +90,8 @@ impl Group {
     /// so that the leader learns that the snapshot is not needed.
     pub fn restore_streamed(&mut self, leader: NodeId, SnapshotPosition(meta): SnapshotPosition) {
         if meta.is_valid() && meta.term <= self.term() {
-            self.take_part(raft_id(leader), self.term(), meta, 0, 0, &[]);
+            let known = Some(self.raft().raft.leader_id).filter(|member| node_id(*member) == Some(leader));
+            self.take_part(known.unwrap_or(raft_id(leader)), self.term(), meta, 0, 0, &[]);
             self.reseed_election_timeout();
         }
     }

@@ -29,6 +29,12 @@ pub(super) struct Layout {
     pub(super) is_stopping: AtomicBool,
 }
 
+/// Returns the core of each partition, as [`Sharded::start`](super::Sharded::start) would choose it.
+#[cfg(feature = "cluster")]
+pub(crate) fn cores_of_partitions(partitions: usize, shard: ShardInfo) -> io::Result<Box<[CoreId]>> {
+    Layout::fixed(partitions, shard).map(|layout| layout.owners)
+}
+
 impl Layout {
     /// A partition belongs to the first core after it on the ring that has less than an even share. Without that bound, 64 partitions
     /// would often differ by a third between two cores.

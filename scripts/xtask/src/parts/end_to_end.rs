@@ -29,7 +29,7 @@ const PROGRAMS: &str = "--bin balancer --bin dht --bin faas --bin loadgen --bin 
 
 /// The programs that only tests use. The quick tests need none of them.
 const TEST_PROGRAMS: &str = "--bin redis-rs-client --example stand --example known_times --example shortener --example bank --example key_value \
-     --example backup --example broker --example memcached --example proxy --example table_backup";
+     --example backup --example broker --example cluster --example memcached --example proxy --example table_backup";
 
 /// Builds the programs that the tests use. Only the first call runs cargo, so that later calls need not wait while
 /// another part has locked target/debug.
