@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.process_tree import alive
@@ -114,6 +115,20 @@ def test_a_manual_run_is_refused_while_an_occurrence_would_be_skipped(node):
     for name in ["night", "work", "mine"]:
         assert f"the run {first} of mine:night has not ended" in node.run("run", name, status=1)
     assert node.run("run", "--key=first", "night") == first
+
+
+@pytest.mark.parametrize("name", ["night", "work"])
+def test_a_manual_run_with_wait_starts_after_the_earlier_run(node, name):
+    start_scheduled_run(node, "skip")
+    with ThreadPoolExecutor() as pool:
+        second = pool.submit(node.run, "run", "--wait", name)
+        try:
+            until(lambda: len(json.loads(node.run("runs", "--json"))["runs"]) == 2, "the second run")
+            node.submit("true", "--wait")
+        finally:
+            (node.home / "gate").touch()
+        second.result()
+    assert marks(node) == ["start", "end"] * 2
 
 
 @pytest.mark.parametrize("name", ["night", "work"])

@@ -37,17 +37,7 @@ CRONTAB = """
 
 
 def command(at, *words, **options):
-    """Runs a command. A manual run is repeated while the stored schedule is catching up on a missed occurrence."""
-
-    def attempt():
-        try:
-            return [run(SCHEDULER, *words, "--server", at, **options)]
-        except RuntimeError as error:
-            if 'overlap = "skip"' not in str(error):
-                raise
-            return None
-
-    return until(attempt, "the scheduled run to end")[0]
+    return run(SCHEDULER, *words, "--server", at, **options)
 
 
 def apply_pipeline(at):

@@ -23,8 +23,8 @@ pub(super) const ROUTES: &[TopicRoute] = &[
     TopicRoute::get("/api/v1/schedules/{name}", show).query(&["next"]),
     TopicRoute::post("/api/v1/schedules/{name}/pause", |call, node| set_paused(call, node, true)),
     TopicRoute::post("/api/v1/schedules/{name}/resume", |call, node| set_paused(call, node, false)),
-    TopicRoute::post("/api/v1/schedules/{name}/run", run_schedule),
-    TopicRoute::post("/api/v1/run/{name}", run),
+    TopicRoute::post("/api/v1/schedules/{name}/run", run_schedule).query(&["queue"]),
+    TopicRoute::post("/api/v1/run/{name}", run).query(&["queue"]),
 ];
 
 fn list(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
@@ -138,7 +138,7 @@ fn run_schedule(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let at_ms = node.cluster_time_ms(call.now);
     let now = Occurrence { at_ms, time: timetable(schedule, node.store())?.format(at_ms) };
     let store = node.store();
-    refuse_overlap(store, &key, [schedule])?;
+    refuse_overlap(call, store, &key, [schedule])?;
     let replaces = store.definitions().spec_of(schedule).overlap == OverlapPolicy::Replace
         && store.run(Run::id_of(&key)).is_none();
     let cancellations = store.active_runs(schedule).filter(|_| replaces).map(Operation::CancelRun);
@@ -147,20 +147,24 @@ fn run_schedule(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     Ok(Answer::Propose(cancellations.chain([start]).collect()))
 }
 
-/// Refuses a new manual run while one of these schedules would skip an occurrence. With the other policies, or if two requests race, the
-/// leader makes the run wait.
+/// Refuses a new manual run while one of these schedules would skip an occurrence. With `queue=true`, with the other policies, or if two
+/// requests race, the leader makes the run wait.
 fn refuse_overlap<'a>(
+    call: &Call,
     store: &JobStore,
     key: &str,
     schedules: impl IntoIterator<Item = &'a Schedule>,
 ) -> Result<(), Reply> {
+    if call.query().get("queue").is_some_and(|value| value == "true") {
+        return Ok(());
+    }
     let mut skipping =
         schedules.into_iter().filter(|each| store.definitions().spec_of(each).overlap == OverlapPolicy::Skip);
     match skipping.find_map(|each| Some((&each.id, store.active_runs(each).next()?))) {
         Some((name, run)) if store.run(Run::id_of(key)).is_none() => Err(Reply::error(
             409,
             format!(
-                "the run {run} of {name} has not ended, and the schedule has overlap = \"skip\"; wait for that run, or cancel it"
+                "the run {run} of {name} has not ended, and the schedule has overlap = \"skip\"; cancel that run, or pass --wait to start after it"
             ),
         )),
         _ => Ok(()),
@@ -187,7 +191,7 @@ fn run(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         }
     };
     let key = call.key.clone().unwrap_or_else(|| node.new_key());
-    refuse_overlap(node.store(), &key, node.store().definitions().schedules_of(&file, job.as_deref()))?;
+    refuse_overlap(call, node.store(), &key, node.store().definitions().schedules_of(&file, job.as_deref()))?;
     Ok(propose(DefinitionChange::RunJobs { key, file, job }))
 }
 

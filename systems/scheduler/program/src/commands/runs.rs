@@ -92,7 +92,12 @@ pub(crate) fn run(args: &Run) -> Result<(), ExitError> {
 
 /// Sends a request that starts a run. Prints the run's ID, or waits for the run.
 pub(super) fn start(server: &Server, request: ClientRequest, outcome: &Outcome) -> Result<(), ExitError> {
-    let reply = server.json(request)?;
+    let reply = match server.json(request.clone()) {
+        Err(refusal) if outcome.wait && refusal.http_status == Some(409) => {
+            server.json(request.query("queue", true))?
+        }
+        reply => reply?,
+    };
     let id = text(&reply["run"]);
     if outcome.wait {
         note(&format!("run {id} has started"));
