@@ -13,8 +13,8 @@ macro_rules! debug_by_name {
 
 /// Implements `Deref`, `Debug` and `Display` for guards, through their field `value`.
 macro_rules! act_as_value {
-    ($($name:ident),*) => {$(
-        impl<T: ?Sized> std::ops::Deref for $name<'_, T> {
+    ($($guard:ty),*) => {$(
+        impl<T: ?Sized> std::ops::Deref for $guard {
             type Target = T;
 
             fn deref(&self) -> &T {
@@ -22,13 +22,13 @@ macro_rules! act_as_value {
             }
         }
 
-        impl<T: ?Sized + std::fmt::Debug> std::fmt::Debug for $name<'_, T> {
+        impl<T: ?Sized + std::fmt::Debug> std::fmt::Debug for $guard {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 T::fmt(self, f)
             }
         }
 
-        impl<T: ?Sized + std::fmt::Display> std::fmt::Display for $name<'_, T> {
+        impl<T: ?Sized + std::fmt::Display> std::fmt::Display for $guard {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 T::fmt(self, f)
             }
@@ -36,4 +36,15 @@ macro_rules! act_as_value {
     )*};
 }
 
-pub(super) use {act_as_value, debug_by_name};
+/// Implements `DerefMut` in the same way.
+macro_rules! act_as_mutable_value {
+    ($($guard:ty),*) => {$(
+        impl<T: ?Sized> std::ops::DerefMut for $guard {
+            fn deref_mut(&mut self) -> &mut T {
+                &mut self.value
+            }
+        }
+    )*};
+}
+
+pub(super) use {act_as_mutable_value, act_as_value, debug_by_name};

@@ -1,13 +1,14 @@
 //! A lock that a task may hold while it waits.
 
 use super::errors::TryLockError;
-use super::formats::act_as_value;
-use super::permits::{Held, Permits, take};
+use super::formats::{act_as_mutable_value, act_as_value};
+use super::permits::{Held, Permits, PermitsOf, take};
 use crate::executor::Lock;
 use lock_api::MappedMutexGuard;
 use spin::mutex::SpinMutex;
 use std::fmt;
-use std::ops::DerefMut;
+use std::ops::Deref;
+use std::sync::Arc;
 
 /// A lock that a task may hold across an `await`. Tasks get it in the order in which they asked for it, and a panic does not poison it.
 ///
@@ -25,6 +26,14 @@ pub struct MutexGuard<'a, T: ?Sized> {
     // The fields are dropped in this order.
     value: MappedMutexGuard<'a, SpinMutex<()>, T>,
     permit: Held<&'a Lock<Permits>>,
+}
+
+/// Like [`MutexGuard`], but keeps its mutex alive instead of borrowing it, so it can move into a new task.
+#[must_use = "dropping the guard unlocks the mutex"]
+#[clippy::has_significant_drop]
+pub struct OwnedMutexGuard<T: ?Sized> {
+    value: reactor::OwnedMutexGuard<Mutex<T>, SpinMutex<()>, T>,
+    _permit: Held<PermitsOf<Mutex<T>>>,
 }
 
 impl<T> Mutex<T> {
@@ -53,6 +62,17 @@ impl<T: ?Sized> Mutex<T> {
     /// Fails if the mutex is locked.
     pub fn try_lock(&self) -> Result<MutexGuard<'_, T>, TryLockError> {
         Held::try_take(&self.permit, 1).map(|permit| self.guard(permit)).map_err(|_| TryLockError(()))
+    }
+
+    /// Like [`lock`](Self::lock), for a guard that does not borrow the mutex.
+    pub async fn lock_owned(self: Arc<Self>) -> OwnedMutexGuard<T> {
+        take(&self.permit, 1).await.expect("a mutex is never closed");
+        OwnedMutexGuard::new(Held { pool: PermitsOf(self), count: 1 })
+    }
+
+    /// Like [`try_lock`](Self::try_lock), for a guard that does not borrow the mutex.
+    pub fn try_lock_owned(self: Arc<Self>) -> Result<OwnedMutexGuard<T>, TryLockError> {
+        Held::try_take(PermitsOf(self), 1).map(OwnedMutexGuard::new).map_err(|_| TryLockError(()))
     }
 
     /// Returns the value of a mutex that is not shared.
@@ -87,11 +107,23 @@ impl<'a, T: ?Sized> MutexGuard<'a, T> {
     }
 }
 
-act_as_value!(MutexGuard);
+impl<T: ?Sized> OwnedMutexGuard<T> {
+    fn new(permit: Held<PermitsOf<Mutex<T>>>) -> Self {
+        Self {
+            value: reactor::OwnedMutexGuard::new(permit.pool.0.clone(), |mutex| &mutex.value),
+            _permit: permit,
+        }
+    }
+}
 
-impl<T: ?Sized> DerefMut for MutexGuard<'_, T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.value
+act_as_value!(MutexGuard<'_, T>, OwnedMutexGuard<T>);
+act_as_mutable_value!(MutexGuard<'_, T>, OwnedMutexGuard<T>);
+
+impl<T: ?Sized> Deref for PermitsOf<Mutex<T>> {
+    type Target = Lock<Permits>;
+
+    fn deref(&self) -> &Lock<Permits> {
+        &self.0.permit
     }
 }
 

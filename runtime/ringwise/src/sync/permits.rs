@@ -5,6 +5,7 @@ use super::waiting::{Wakers, update, wait};
 use crate::executor::Lock;
 use crate::executor::ticket_queue::{Ticket, TicketQueue};
 use std::ops::Deref;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 /// The limit of tokio.
@@ -23,6 +24,9 @@ pub(super) struct Held<P: Deref<Target = Lock<Permits>>> {
     pub(super) pool: P,
     pub(super) count: usize,
 }
+
+/// Keeps the permits of a lock alive for an owned guard.
+pub(super) struct PermitsOf<L: ?Sized>(pub(super) Arc<L>);
 
 impl Permits {
     #[track_caller]
@@ -58,8 +62,21 @@ impl Permits {
     }
 
     /// After an error, the caller must [withdraw](Self::withdraw) its ticket.
-    #[inline]
+    #[inline(always)]
     pub(super) fn poll_take(
+        &mut self,
+        count: usize,
+        ticket: &mut Option<Ticket>,
+        waker: &Waker,
+        wakers: &mut Wakers,
+    ) -> Poll<Result<(), AcquireError>> {
+        if ticket.is_none() && self.try_take(count).is_ok() {
+            return Poll::Ready(Ok(()));
+        }
+        self.poll_queued(count, ticket, waker, wakers)
+    }
+
+    fn poll_queued(
         &mut self,
         count: usize,
         ticket: &mut Option<Ticket>,
@@ -70,7 +87,6 @@ impl Permits {
             return Poll::Ready(Err(AcquireError(())));
         }
         match *ticket {
-            None if self.try_take(count).is_ok() => return Poll::Ready(Ok(())),
             None => *ticket = Some(self.waiting.push((count, waker.clone()))),
             Some(place) if let Some((_, known)) = self.waiting.get_mut(place) => wakers.refresh(known, waker),
             Some(_) => {
@@ -88,9 +104,15 @@ impl Permits {
         wakers.discard(waker);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn release(&mut self, count: usize, wakers: &mut Wakers) {
         self.free += count;
+        if !self.waiting.is_empty() {
+            self.serve_waiting(wakers);
+        }
+    }
+
+    fn serve_waiting(&mut self, wakers: &mut Wakers) {
         while self.waiting.front().is_some_and(|(needed, _)| *needed <= self.free && !self.is_closed)
             && let Some((_, (needed, waker))) = self.waiting.pop_front()
         {

@@ -1,13 +1,15 @@
 //! A lock for many readers or one writer, which a task may hold while it waits.
 
 use super::errors::TryLockError;
-use super::formats::act_as_value;
-use super::permits::{Held, Permits, take};
+use super::formats::{act_as_mutable_value, act_as_value};
+use super::permits::{Held, Permits, PermitsOf, take};
 use super::waiting::update;
 use crate::executor::Lock;
 use lock_api::MappedRwLockReadGuard;
+use reactor::{OwnedReadGuard, OwnedWriteGuard};
 use std::fmt;
-use std::ops::DerefMut;
+use std::ops::Deref;
+use std::sync::Arc;
 
 /// A reader takes one permit, and a writer takes all. tokio has the same limit.
 const READERS_MAX: usize = u32::MAX as usize >> 3;
@@ -40,6 +42,24 @@ pub struct RwLockWriteGuard<'a, T: ?Sized> {
     value: lock_api::RwLockWriteGuard<'a, Raw, T>,
     permits: Held<&'a Lock<Permits>>,
 }
+
+/// Like [`RwLockReadGuard`], but keeps its lock alive instead of borrowing it, so it can move into a new task.
+#[must_use = "dropping the guard releases the lock"]
+#[clippy::has_significant_drop]
+pub struct OwnedRwLockReadGuard<T: ?Sized> {
+    value: OwnedReadGuard<RwLock<T>, Raw, T>,
+    _permits: OwnedPermits<T>,
+}
+
+/// Like [`RwLockWriteGuard`], but keeps its lock alive instead of borrowing it.
+#[must_use = "dropping the guard releases the lock"]
+#[clippy::has_significant_drop]
+pub struct OwnedRwLockWriteGuard<T: ?Sized> {
+    value: OwnedWriteGuard<RwLock<T>, Raw, T>,
+    _permits: OwnedPermits<T>,
+}
+
+type OwnedPermits<T> = Held<PermitsOf<RwLock<T>>>;
 
 impl<T> RwLock<T> {
     /// Creates a lock that nobody holds.
@@ -86,6 +106,28 @@ impl<T: ?Sized> RwLock<T> {
         Ok(RwLockWriteGuard { value: self.value.write(), permits })
     }
 
+    /// Like [`read`](Self::read), for a guard that does not borrow the lock.
+    pub async fn read_owned(self: Arc<Self>) -> OwnedRwLockReadGuard<T> {
+        OwnedRwLockReadGuard::new(self.take_owned(1).await)
+    }
+
+    /// Like [`write`](Self::write), for a guard that does not borrow the lock.
+    pub async fn write_owned(self: Arc<Self>) -> OwnedRwLockWriteGuard<T> {
+        OwnedRwLockWriteGuard::new(self.take_owned(READERS_MAX).await)
+    }
+
+    /// Like [`try_read`](Self::try_read), for a guard that does not borrow the lock.
+    pub fn try_read_owned(self: Arc<Self>) -> Result<OwnedRwLockReadGuard<T>, TryLockError> {
+        Held::try_take(PermitsOf(self), 1).map(OwnedRwLockReadGuard::new).map_err(|_| TryLockError(()))
+    }
+
+    /// Like [`try_write`](Self::try_write), for a guard that does not borrow the lock.
+    pub fn try_write_owned(self: Arc<Self>) -> Result<OwnedRwLockWriteGuard<T>, TryLockError> {
+        Held::try_take(PermitsOf(self), READERS_MAX)
+            .map(OwnedRwLockWriteGuard::new)
+            .map_err(|_| TryLockError(()))
+    }
+
     /// Returns the value of a lock that is not shared.
     pub fn get_mut(&mut self) -> &mut T {
         self.value.get_mut()
@@ -95,6 +137,11 @@ impl<T: ?Sized> RwLock<T> {
     async fn take(&self, count: usize) -> Held<&Lock<Permits>> {
         take(&self.permits, count).await.expect("a lock is never closed");
         Held { pool: &self.permits, count }
+    }
+
+    async fn take_owned(self: Arc<Self>, count: usize) -> OwnedPermits<T> {
+        take(&self.permits, count).await.expect("a lock is never closed");
+        Held { pool: PermitsOf(self), count }
     }
 }
 
@@ -120,11 +167,31 @@ impl<'a, T: ?Sized> RwLockWriteGuard<'a, T> {
     }
 }
 
-act_as_value!(RwLockReadGuard, RwLockWriteGuard);
+impl<T: ?Sized> OwnedRwLockReadGuard<T> {
+    fn new(permits: OwnedPermits<T>) -> Self {
+        Self { value: OwnedReadGuard::new(permits.pool.0.clone(), |lock| &lock.value), _permits: permits }
+    }
+}
 
-impl<T: ?Sized> DerefMut for RwLockWriteGuard<'_, T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.value
+impl<T: ?Sized> OwnedRwLockWriteGuard<T> {
+    fn new(permits: OwnedPermits<T>) -> Self {
+        Self { value: OwnedWriteGuard::new(permits.pool.0.clone(), |lock| &lock.value), _permits: permits }
+    }
+}
+
+act_as_value!(
+    RwLockReadGuard<'_, T>,
+    RwLockWriteGuard<'_, T>,
+    OwnedRwLockReadGuard<T>,
+    OwnedRwLockWriteGuard<T>
+);
+act_as_mutable_value!(RwLockWriteGuard<'_, T>, OwnedRwLockWriteGuard<T>);
+
+impl<T: ?Sized> Deref for PermitsOf<RwLock<T>> {
+    type Target = Lock<Permits>;
+
+    fn deref(&self) -> &Lock<Permits> {
+        &self.0.permits
     }
 }
 

@@ -87,7 +87,7 @@ impl Waiters {
 }
 
 /// Changes the state under its lock, and then wakes the tasks that `change` has chosen.
-#[inline]
+#[inline(always)]
 pub(super) fn update<S, R>(state: &Lock<S>, change: impl FnOnce(&mut S, &mut Wakers) -> R) -> R {
     let mut wakers = Wakers::default();
     let result = change(&mut state.lock(), &mut wakers);

@@ -1,8 +1,11 @@
 //! Runs the types of `ringwise::sync` on shuttle's threads, which take the types' locks in many different orders. A lost wake-up leaves a
 //! thread waiting forever, which shuttle reports as a deadlock.
 
-// The one-shot channel imports `SplitArc` from this name.
+// The types import `SplitArc` and the owned guards from this name.
 extern crate self as reactor;
+
+#[path = "../../../../runtime/reactor/src/owned_guards.rs"]
+mod owned_guards;
 
 #[allow(dead_code, unused_imports, reason = "the tests use only the operations that wait or wake")]
 #[path = "../../../../runtime/ringwise/src"]
@@ -14,6 +17,7 @@ mod library {
 }
 
 use library::sync;
+use owned_guards::{OwnedMutexGuard, OwnedReadGuard, OwnedWriteGuard};
 use shuttle::future::block_on;
 use shuttle::scheduler::RandomScheduler;
 use shuttle::thread::spawn;
@@ -135,9 +139,9 @@ fn oneshot_wakes_both_sides() {
 fn mutex_passes_over_a_cancelled_task() {
     check(|| {
         let mutex = Arc::new(Mutex::new(()));
-        for mutex in [mutex.clone(), mutex.clone()] {
-            start(async move { drop(mutex.lock().await) });
-        }
+        let (borrowed, owned) = (mutex.clone(), mutex.clone());
+        start(async move { drop(borrowed.lock().await) });
+        start(async move { drop(owned.lock_owned().await) });
         cancel(mutex.lock());
     });
 }

@@ -61,6 +61,25 @@ async fn a_channel_ends_after_its_last_sender_and_value() {
     assert_eq!(receiver.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
 }
 
+async fn owned_guards_keep_their_locks_alive_and_locked() {
+    let mutex = Arc::new(Mutex::new(vec![1]));
+    let mut guard = mutex.clone().lock_owned().await;
+    assert!(mutex.clone().try_lock_owned().is_err());
+    spawn_blocking(move || guard.push(2)).await.unwrap();
+    assert_eq!(*mutex.try_lock_owned().unwrap(), [1, 2]);
+
+    let lock: Arc<RwLock<[u8]>> = Arc::new(RwLock::new([1, 2]));
+    let readers = [lock.clone().read_owned().await, lock.clone().try_read_owned().unwrap()];
+    assert!(lock.clone().try_write_owned().is_err());
+    let writer = spawn(lock.clone().write_owned());
+    spawn_blocking(move || drop(readers)).await.unwrap();
+    let mut writer = writer.await.unwrap();
+    writer[0] = 3;
+    assert!(lock.clone().try_read_owned().is_err());
+    drop(writer);
+    assert_eq!(*lock.read_owned().await, [3, 2]);
+}
+
 async fn a_dropped_receiver_drops_its_values() {
     struct Request(#[expect(dead_code, reason = "it is only dropped")] mpsc::Sender<Request>, Arc<()>);
     let witness = Arc::new(());
@@ -279,6 +298,7 @@ probes![
     a_cancelled_sender_passes_its_room_on,
     a_closed_channel_waits_for_its_permits,
     a_channel_ends_after_its_last_sender_and_value,
+    owned_guards_keep_their_locks_alive_and_locked,
     a_dropped_receiver_drops_its_values,
     a_closed_oneshot_keeps_its_value_and_refuses_a_later_one,
     a_large_request_for_permits_is_not_overtaken,
