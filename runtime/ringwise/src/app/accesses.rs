@@ -10,14 +10,25 @@ use crate::executor::oneshot::Sender;
 use machine::id::Key;
 use machine::{Context, CoreId, Parcel, Slab};
 
+/// While the disk stalls, results stay in memory even if their handlers have timed out. Once a core has this many such results, its further
+/// reads fail instead of waiting for the disk.
+const ABANDONED_MAX: usize = 1024;
+
 enum Envelope {
-    Job(Key, Job),
+    Job(Caller, Job),
     Result(Key, Outcome),
 }
 
 struct Pending {
     result: Sender<Outcome>,
     is_watch: bool,
+}
+
+/// The number of pending jobs whose futures have been dropped, apart from watches. They are counted whenever the jobs have doubled.
+#[derive(Default)]
+struct Abandoned {
+    count: usize,
+    pending_at_count: usize,
 }
 
 pub(super) struct Accesses<T> {
@@ -29,11 +40,18 @@ pub(super) struct Accesses<T> {
     pending: Slab<Pending>,
     /// The number of pending jobs that are watches. A shutdown does not wait for them.
     watches: usize,
+    abandoned: Abandoned,
+}
+
+impl Pending {
+    fn is_abandoned(&self) -> bool {
+        !self.is_watch && !self.result.is_awaited()
+    }
 }
 
 impl<T: Storage> Accesses<T> {
     pub(super) fn new(core: Core, storage: Option<T>, has_disk: bool) -> Self {
-        Self { core, storage, has_disk, pending: Slab::new(), watches: 0 }
+        Self { core, storage, has_disk, pending: Slab::new(), watches: 0, abandoned: Abandoned::default() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -44,11 +62,22 @@ impl<T: Storage> Accesses<T> {
         let is_watch = matches!(job, Job::Data(Access::Watch(..)));
         self.watches += usize::from(is_watch);
         let call = self.pending.insert(Pending { result, is_watch });
-        self.send(owner, Envelope::Job(call, job), cx);
+        let caller = Caller { core: cx.core(), call, may_wait: self.count_abandoned() < ABANDONED_MAX };
+        self.send(owner, Envelope::Job(caller, job), cx);
     }
 
-    pub(super) fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context) {
-        self.receive(from, parcel.open().expect("an app sends only envelopes"), cx);
+    fn count_abandoned(&mut self) -> usize {
+        let pending = self.pending.len() - self.watches;
+        if pending > ABANDONED_MAX.max(2 * self.abandoned.pending_at_count) {
+            let count = self.pending.iter().filter(|(_, job)| job.is_abandoned()).count();
+            self.abandoned = Abandoned { count, pending_at_count: pending };
+        }
+        self.abandoned.pending_at_count = self.abandoned.pending_at_count.min(pending);
+        self.abandoned.count
+    }
+
+    pub(super) fn on_parcel(&mut self, parcel: Parcel, cx: &mut impl Context) {
+        self.receive(parcel.open().expect("an app sends only envelopes"), cx);
     }
 
     /// Sends one result that the storage has released to the core that requested it. Returns false if there is no such result.
@@ -61,24 +90,24 @@ impl<T: Storage> Accesses<T> {
 
     fn send(&mut self, to: CoreId, envelope: Envelope, cx: &mut impl Context) {
         if to == cx.core() {
-            self.receive(to, envelope, cx);
+            self.receive(envelope, cx);
         } else {
             cx.send_parcel(to, Parcel::new(envelope, JOB_BYTES));
         }
     }
 
-    fn receive(&mut self, from: CoreId, envelope: Envelope, cx: &mut impl Context) {
+    fn receive(&mut self, envelope: Envelope, cx: &mut impl Context) {
         match envelope {
-            Envelope::Job(call, job) => {
-                if let Some(outcome) = self.execute(Caller { core: from, call }, job, cx) {
-                    self.send(from, Envelope::Result(call, outcome), cx);
+            Envelope::Job(caller, job) => {
+                if let Some(outcome) = self.execute(caller, job, cx) {
+                    self.send(caller.core, Envelope::Result(caller.call, outcome), cx);
                 }
             }
             Envelope::Result(call, outcome) => {
-                let Pending { result, is_watch } =
-                    self.pending.remove(call).expect("a job has only one result");
-                self.watches -= usize::from(is_watch);
-                result.send(outcome);
+                let job = self.pending.remove(call).expect("a job has only one result");
+                self.watches -= usize::from(job.is_watch);
+                self.abandoned.count = self.abandoned.count.saturating_sub(job.is_abandoned().into());
+                job.result.send(outcome);
             }
         }
     }

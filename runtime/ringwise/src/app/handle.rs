@@ -225,7 +225,14 @@ impl<S: 'static> Core<S> {
         let (sender, result) = oneshot::channel();
         let call = Operation::Access(owner, Job::Data(access), sender);
         match &mut *self.app.held.borrow_mut() {
-            Some(held) => held.push(call),
+            Some(held) => {
+                // The reads that time out during a long migration are removed before the list grows.
+                if held.len() == held.capacity() {
+                    held.retain(|call| !call.is_abandoned_read());
+                    held.reserve(held.len());
+                }
+                held.push(call);
+            }
             None => self.queue(call),
         }
         async { result.await.map(downcast) }
@@ -306,6 +313,12 @@ impl<S: 'static> Core<S> {
 
     pub(super) fn next_operation(&self) -> Option<Operation> {
         self.app.operations.borrow_mut().pop_front()
+    }
+}
+
+impl Operation {
+    fn is_abandoned_read(&self) -> bool {
+        matches!(self, Self::Access(_, Job::Data(Access::Read(..)), result) if !result.is_awaited())
     }
 }
 

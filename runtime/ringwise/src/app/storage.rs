@@ -36,6 +36,8 @@ pub(super) type Body = Box<dyn FnOnce(Draft<'_>) -> Outcome + Send>;
 pub(super) struct Caller {
     pub(super) core: CoreId,
     pub(super) call: Key,
+    /// Whether a result without changes may wait for the disk. The access fails otherwise.
+    pub(super) may_wait: bool,
 }
 
 pub(super) enum Access {

@@ -158,7 +158,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = M>) {
         let _scope = self.executor.enter();
         if let Some(parcel) = self.executor.on_parcel(from, parcel, cx) {
-            self.parts.accesses.on_parcel(from, parcel, cx);
+            self.parts.accesses.on_parcel(parcel, cx);
         }
         self.advance(cx);
     }

@@ -43,8 +43,10 @@ impl Local {
         } else if self.map.is_disk_full() {
             // The result depends on an earlier write that is waiting for disk space.
             self.finished.push_back((caller, Err(StoreError::DiskFull.into())));
-        } else {
+        } else if caller.may_wait {
             self.map.wait((caller, outcome));
+        } else {
+            self.finished.push_back((caller, Err(StoreError::Busy.into())));
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Damaged files and small disks.
 
-use super::{app, ask, entries, on_both, random_node, restart_all, send};
-use ringwise::app::{AppService, ClientRequest, ReplicatedService};
+use super::{NUMBERS, app, ask, entries, on_both, random_node, restart_all, send};
+use ringwise::app::{AppService, ClientRequest, Core, ReplicatedService, Request, Response, Result};
 use ringwise::sim::{self, DiskDamage, Faults, Setup, Simulation};
-use ringwise::{NodeId, Service};
+use ringwise::{NodeId, Service, timeout};
 use std::time::Duration;
 
 const DISK_BYTES: u64 = 48 << 10;
@@ -118,5 +118,31 @@ fn missing_snapshot_request_is_detected() {
     sim::seeds(1).run::<AppService>(app(), |sim| {
         sim.never_request_snapshots();
         overwrite(sim, WRITES);
+    });
+}
+
+/// Reads a key whose write cannot become durable, and returns the number of reads that time out before one is refused.
+async fn read_until_refused(_: Request, core: Core) -> Result {
+    let brief = Duration::from_micros(100);
+    let write = NUMBERS.update(&core, "hot", |value: &mut Option<u64>| Ok(*value.insert(1)));
+    assert!(timeout(brief, write).await.is_err());
+    let mut timeouts = 0;
+    while timeouts < 5000 && timeout(brief, NUMBERS.get(&core, "hot")).await.is_err() {
+        timeouts += 1;
+    }
+    assert_eq!(timeout(brief, NUMBERS.get(&core, "hot")).await?.unwrap_err().status(), 503);
+    assert_eq!(NUMBERS.get(&core, "cold").await?, Some(1));
+    Ok(Response::json(&timeouts))
+}
+
+#[test]
+fn reads_that_time_out_on_a_hung_disk_are_bounded() {
+    sim::seeds(1).cores(1).run::<AppService>(app().get("/read/until/refused", read_until_refused), |sim| {
+        assert_eq!(send(sim, ClientRequest::post("/numbers/cold")).0, 200);
+        sim.set_disk_hung(NodeId(0), true);
+        let (_, timeouts) = send(sim, ClientRequest::get("/read/until/refused"));
+        assert!((1000..2100).contains(&timeouts.parse().unwrap()), "{timeouts}");
+        sim.set_disk_hung(NodeId(0), false);
+        assert_eq!(send(sim, ClientRequest::post("/numbers/hot")), (200, "2".into()));
     });
 }
