@@ -110,15 +110,15 @@ pub use log;
 #[doc(inline)]
 pub use machine::{
     Address, Archived, Blob, BlobError, BlobEvent, BlobKey, BlobRequest, ChildEvent, ChildId, Command,
-    ConnId, Context, CoreId, Dial, DisconnectReason, EventTiming, Identity, Input, Instant, Limit, LinkEvent,
-    ListenerId, Listening, LogPosition, LookupError, LookupFailure, Metrics, NodeId, Now, Opened, Parcel,
-    Peer, Piece, PipeKind, Progress, Recovered, Replies, ReplyQueue, Rng, RunAs, Seed, Service, ShardInfo,
-    Signal, Slab, StopCause, StorageEvent, Ticket, TimerId, Timers, Tls, TlsSession, User, WallTime, Work,
+    ConnId, Context, CoreId, Dial, DisconnectReason, Identity, Input, Instant, Limit, LinkEvent, ListenerId,
+    Listening, LogPosition, LookupError, Metrics, NodeId, Now, Opened, Parcel, Peer, PipeKind, Progress,
+    Recovered, Replies, Rng, Seed, Service, ShardInfo, Signal, StorageEvent, Ticket, TimerId, Timers, Tls,
+    TlsSession, User, WallTime, Work,
 };
 #[doc(inline)]
 pub use machine::{BlockingWork, Caller, CoreCall, CoreCallEvent, FromArchived, WorkError};
 #[doc(inline)]
-pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig, UpgradeHandover, WalOptions};
+pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig};
 #[cfg(feature = "tasks")]
 #[doc(inline)]
 pub use ringwise_macros::main;
@@ -134,16 +134,14 @@ pub use runtime::{Runtime, run};
 #[doc(inline)]
 pub use sim;
 #[cfg(feature = "http")]
-pub use sim_http::{MockHttp, MockRequest, MockResponse, PendingHttp, SimHttp};
+pub use sim_http::{MockHttp, MockResponse, SimHttp};
 #[cfg(feature = "tasks")]
 pub use task::{spawn, spawn_blocking};
 #[cfg(feature = "tasks")]
 pub use time::{interval, sleep, timeout};
 #[cfg(feature = "tls")]
 #[doc(inline)]
-pub use tls::{
-    CertificateFiles, DialConfig, HostCertificate, LinkConfig, ManagedCertificates, TlsConfig, TlsVersions,
-};
+pub use tls::{DialConfig, TlsConfig};
 #[cfg(feature = "http")]
 #[doc(inline)]
 pub use web as http;

@@ -1,7 +1,12 @@
 //! Types that appear in signatures elsewhere in this crate, and that most programs never need to name.
 
 #[doc(inline)]
-pub use machine::{Event, Trust, id::Key};
+pub use machine::{
+    Event, EventTiming, LookupFailure, Piece, ReplyQueue, RunAs, Slab, StopCause, Trust, id::Key,
+};
+
+#[cfg(feature = "http")]
+pub use crate::sim_http::{MockRequest, PendingHttp};
 
 /// The forms in which IDs and times appear in a received message.
 pub mod archived {
@@ -54,12 +59,20 @@ pub mod metrics {
     pub use reactor::{MetricsCollector, MetricsHook};
 }
 
-/// The settings of [`RuntimeConfig`](crate::RuntimeConfig) for listeners, recovery, reloading and blocking work.
+/// The settings of [`RuntimeConfig`](crate::RuntimeConfig) for listeners, the log, reloading, upgrades and blocking work.
 pub mod settings {
     #[doc(inline)]
     pub use reactor::{
-        AddressLimit, ListenAddresses, PortPolicy, RecoveryScope, ReloadFn, TlsMode, WorkOptions,
+        AddressLimit, ListenAddresses, PortPolicy, RecoveryScope, ReloadFn, TlsMode, UpgradeHandover,
+        WalOptions, WorkOptions,
     };
+}
+
+/// The parts of a [`TlsConfig`](crate::TlsConfig).
+#[cfg(feature = "tls")]
+pub mod tls {
+    #[doc(inline)]
+    pub use ::tls::{CertificateFiles, HostCertificate, LinkConfig, ManagedCertificates, TlsVersions};
 }
 
 /// The process that starts and watches [child processes](crate::guide::child_processes).

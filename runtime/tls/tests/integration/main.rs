@@ -6,7 +6,8 @@ mod records;
 
 use ringwise::prelude::*;
 use ringwise::sim::{self, Client, Faults, Say};
-use ringwise::{CertificateFiles, Dial, Identity, ListenerId, Listening, NodeId, Tls, TlsConfig, TlsSession};
+use ringwise::types::tls::CertificateFiles;
+use ringwise::{Dial, Identity, ListenerId, Listening, NodeId, Tls, TlsConfig, TlsSession};
 use std::net::SocketAddr;
 use std::process::Command;
 
