@@ -28,7 +28,6 @@ pub(crate) use layout::cores_of_partitions;
 
 use crate::executor::LocalCore;
 use crate::executor::jobs::JOB_BYTES;
-use crate::executor::join_handle::await_each;
 use answer::{new_call, stopped};
 use call::Address;
 use hub::Hub;
@@ -129,7 +128,17 @@ impl<T: 'static> Sharded<T> {
         for partition in 0..self.partitions() {
             calls.push(self.call_partition(partition, body.clone()));
         }
-        async { await_each(calls).await.into_iter().collect() }
+        async {
+            let mut results = Ok(Vec::with_capacity(calls.len()));
+            for call in calls {
+                let result = call.await;
+                results = results.and_then(|mut values| {
+                    values.push(result?);
+                    Ok(values)
+                });
+            }
+            results
+        }
     }
 
     /// Like [`call`](Self::call), with a [message](crate::message) that the closure reads in place. The message is only borrowed, and
@@ -187,6 +196,7 @@ impl<T: 'static> Sharded<T> {
     }
 
     #[track_caller]
+    #[inline]
     fn submit<R: Send + 'static>(
         &self,
         partition: usize,
@@ -199,7 +209,7 @@ impl<T: 'static> Sharded<T> {
         if !hub.members.admit_call(&self.0) {
             return Call::failed(stopped());
         }
-        let address = Address { set: self.0.id, partition, place: Location::caller(), bytes };
+        let address = Address::new(self.0.id, partition, bytes);
         let (envelope, call) = new_call(address, owner == core.shard.core, body);
         hub.send(&core, owner, envelope);
         call
@@ -215,8 +225,7 @@ pub(crate) fn call_core<R: Send + 'static>(
     body: impl FnOnce() -> R + Send + 'static,
 ) -> Call<R> {
     here.assert_exists(core);
-    let address =
-        Address { set: layout::SetId::CORES, partition: 0, place: Location::caller(), bytes: JOB_BYTES };
+    let address = Address::new(layout::SetId::CORES, 0, JOB_BYTES);
     let (envelope, call) = new_call(address, core == here.shard.core, async |(): &()| Ok(body()));
     here.awaited_calls.update(|count| count + 1);
     Hub::of(here).send(here, core, envelope);

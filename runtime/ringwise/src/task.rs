@@ -69,12 +69,11 @@ pub fn random() -> u64 {
 
 /// Runs a closure on the [thread pool](crate::guide::blocking), where it may block or compute for a long time.
 ///
-/// While all 64 threads are busy, further closures wait in order. To refuse work under overload instead, use [`try_spawn_blocking`].
+/// While all 64 threads are busy, further closures wait in order. [Abort](JoinHandle::abort) those that you no longer need, because
+/// dropping the handle leaves a closure in the queue. To refuse work under overload instead, use [`try_spawn_blocking`].
 #[track_caller]
 pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
-    let (completion, handle) = join_handle::channel();
-    LocalCore::current().queue_blocking(|| completion.call_blocking(work));
-    handle
+    LocalCore::current().spawn_blocking(work)
 }
 
 /// Like [`spawn_blocking`], but refuses work under overload. Dropping the future does not cancel the closure.

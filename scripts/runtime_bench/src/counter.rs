@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::{cell::RefCell, collections::BTreeMap, io, net::SocketAddr};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt, BufReader, BufWriter};
 
-const TOKIO_SHARDS: usize = 64;
+const SHARDS: usize = 64;
 
 type Counts = BTreeMap<Vec<u8>, u64>;
 
@@ -15,7 +15,7 @@ fn increment(counts: &mut Counts, key: Vec<u8>) -> u64 {
 }
 
 pub async fn on_ringwise(address: SocketAddr) -> Result {
-    let shards = Sharded::start_on_each_core(async |_core| Ok(RefCell::<Counts>::default())).await?;
+    let shards = Sharded::start(SHARDS, async |_partition| Ok(RefCell::<Counts>::default())).await?;
     let listener = ringwise::net::TcpListener::bind(address).await?;
     loop {
         let (mut client, _) = listener.accept().await?;
@@ -34,7 +34,7 @@ pub async fn on_ringwise(address: SocketAddr) -> Result {
 /// The replies to pipelined requests leave together, as they do on Ringwise.
 #[tokio::main]
 pub async fn on_tokio(address: SocketAddr) -> Result {
-    let shards = Arc::new(([const { Mutex::new(Counts::new()) }; TOKIO_SHARDS], RandomState::new()));
+    let shards = Arc::new(([const { Mutex::new(Counts::new()) }; SHARDS], RandomState::new()));
     let listener = tokio::net::TcpListener::bind(address).await?;
     loop {
         let (mut client, _) = listener.accept().await?;
@@ -45,7 +45,7 @@ pub async fn on_tokio(address: SocketAddr) -> Result {
             let (reader, writer) = client.split();
             let (mut lines, mut writer) = (BufReader::new(reader).lines(), BufWriter::new(writer));
             while let Some(key) = lines.next_line().await? {
-                let map = &maps[hasher.hash_one(&key) as usize % TOKIO_SHARDS];
+                let map = &maps[hasher.hash_one(&key) as usize % SHARDS];
                 let count = increment(&mut map.lock().expect("no task panics"), key.into_bytes());
                 AsyncWriteExt::write_all(&mut writer, format!("{count}\n").as_bytes()).await?;
                 if lines.get_ref().buffer().is_empty() {

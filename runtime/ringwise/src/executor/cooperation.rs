@@ -60,7 +60,7 @@ pub(super) fn separately<R>(work: impl FnOnce() -> R) -> R {
 
 /// Polls an operation, unless the task must yield first. It never yields after the operation has completed, so cancel safety is
 /// unchanged. There is no limit on a thread that is not a core.
-#[inline]
+#[inline(always)]
 pub(crate) fn poll_cooperatively<T>(
     cx: &mut Context<'_>,
     poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
@@ -106,6 +106,6 @@ impl Allowance {
     fn has_time(&self, now: Instant) -> bool {
         let began = self.began.get().unwrap_or(now);
         self.began.set(Some(began));
-        now - began < if Group::current().is_some() { Duration::from_nanos(SLICE_NANOS) } else { TIME_MAX }
+        now - began < if Group::current_id().is_some() { Duration::from_nanos(SLICE_NANOS) } else { TIME_MAX }
     }
 }

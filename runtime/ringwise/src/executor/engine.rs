@@ -1,11 +1,13 @@
 //! The loop that polls the tasks of a core after each [event](events), and starts their operations.
 
 mod events;
+mod poll_clock;
 mod polls;
 mod rounds;
 mod stopping;
 
 use super::budget::Budget;
+use super::cooperation;
 use super::jobs::{JOB_BYTES, Jobs};
 use super::local_core::{LocalCore, Operation, Scope};
 use super::net::Sockets;
@@ -18,7 +20,7 @@ use super::tasks::Tasks;
 use super::udp::UdpSockets;
 use super::user::User;
 use machine::{Context, Instant, RuntimeRequests, RuntimeStatus as _, TimerId, catch_panic};
-use polls::PollClock;
+use poll_clock::PollClock;
 use std::time::Duration;
 
 /// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
@@ -29,6 +31,10 @@ const WAKE_TIMER: TimerId = TimerId(0);
 const SHUTDOWN_TIMER: TimerId = TimerId(1);
 /// Fires when another thread has woken a task, so that this core polls the task.
 const THREAD_TIMER: TimerId = TimerId(2);
+const RELEASE_TIMER: TimerId = TimerId(3);
+
+/// A stream holds back output for at most this long while its task waits for another core.
+const HOLD_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// The service passes an event to the method of the same name, and then calls [`advance`](Self::advance).
 pub(crate) struct Executor {
@@ -159,13 +165,15 @@ impl Executor {
     }
 
     #[inline(never)]
-    fn start_operation(&mut self, operation: Operation, user: &mut impl User, cx: &mut impl Context) {
+    fn start_next_operation(&mut self, user: &mut impl User, cx: &mut impl Context) {
+        let Some(operation) = self.core.next_operation() else { return };
+        cooperation::begin_poll();
         match operation {
             Operation::Spawn(task) => self.tasks.spawn(task),
             Operation::RunOn(to, job) if to == cx.core() => job(&self.core),
             Operation::RunOn(to, job) => self.jobs.send(to, job, JOB_BYTES, cx),
             Operation::Block(work, result) => self.pool.run(work, result, cx),
-            Operation::QueueBlocking(work) => self.pool.queue(work, cx),
+            Operation::QueueBlocking(work, handle) => self.pool.queue(work, handle, cx),
             Operation::Move(stream, to, serve) if to == cx.core() => self.tasks.spawn(serve(stream)),
             Operation::Move(stream, to, serve) => {
                 self.shutdown.count_sent_task();

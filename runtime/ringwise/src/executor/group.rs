@@ -65,6 +65,11 @@ impl Group {
         CURRENT.try_with(|current| current.borrow().clone()).ok()?
     }
 
+    #[inline]
+    pub(crate) fn current_id() -> Option<GroupId> {
+        CURRENT.try_with(|current| current.borrow().as_ref().map(Self::id)).ok()?
+    }
+
     pub(super) fn enter(&self) -> Entered<Self> {
         Entered::new(&CURRENT, self.clone())
     }
@@ -77,6 +82,7 @@ impl Group {
         result
     }
 
+    #[inline]
     pub(crate) fn id(&self) -> GroupId {
         self.0.id
     }

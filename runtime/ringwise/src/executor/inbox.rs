@@ -2,8 +2,6 @@
 //!
 //! The waker of a task holds only the id of its inbox, which other threads look up in a table of the process.
 
-use machine::ConnId;
-use machine::id::Key;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,15 +34,16 @@ pub(super) struct Inbox {
     core: Waker,
 }
 
+/// The values are the [bits](machine::id::Key::to_bits) of a task's key or of a connection's id. An entry then travels in two registers.
 #[derive(Clone, Copy)]
 pub(super) enum Woken {
-    Task(Key),
+    Task(u64),
     /// A task that belongs to a group.
-    Grouped(Key),
+    Grouped(u64),
     /// A task has work for this connection of the executor's user.
-    Connection(ConnId),
+    Connection(u64),
     /// A blob that counted towards the buffers of this stream has been dropped.
-    Buffers(ConnId),
+    Buffers(u64),
 }
 
 #[derive(Clone, Copy)]

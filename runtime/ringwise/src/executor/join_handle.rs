@@ -131,6 +131,7 @@ impl<T> Future for JoinHandle<T> {
 }
 
 impl<T> Drop for JoinHandle<T> {
+    #[inline]
     fn drop(&mut self) {
         // The result is dropped after the lock has been released.
         let _stage = self.with_stage(|stage| mem::replace(stage, Stage::Abandoned));
@@ -155,6 +156,10 @@ impl AbortHandle {
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.0.is_finished()
+    }
+
+    pub(super) fn is_aborted(&self) -> bool {
+        self.0.is_aborted.load(Ordering::Acquire)
     }
 }
 
@@ -220,11 +225,12 @@ impl<T> Completion<T> {
         }
     }
 
+    #[inline]
     fn is_aborted(&self) -> bool {
         self.shared.header().is_aborted.load(Ordering::Acquire)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn finish(&mut self, result: Result<T, JoinError>) {
         let mut stage = self.shared.body().lock();
         self.shared.header().is_finished.store(true, Ordering::Release);
@@ -238,6 +244,7 @@ impl<T> Completion<T> {
 }
 
 impl<T> Drop for Completion<T> {
+    #[inline]
     fn drop(&mut self) {
         if !self.shared.header().is_finished() {
             self.finish(Err(JoinError { panic: None }));

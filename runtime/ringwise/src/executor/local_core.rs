@@ -4,7 +4,7 @@ use super::calls::{CallCounts, SlowCall};
 use super::entered::Entered;
 use super::fs::FileQueue;
 use super::group::Group;
-use super::join_handle::{self, Completion, JoinHandle};
+use super::join_handle::{self, AbortHandle, Completion, JoinHandle};
 use super::net::{Requests, TcpStream};
 use super::oneshot;
 use super::pool::{Closure, ResultSender};
@@ -31,7 +31,7 @@ pub(crate) enum Operation {
     RunOn(CoreId, Job),
     Block(Closure, ResultSender),
     /// Like `Block`, but waits if the pool is busy.
-    QueueBlocking(Closure),
+    QueueBlocking(Closure, AbortHandle),
     Move(TcpStream, CoreId, Continuation),
     /// Returns the result of `Executor::may_end_local_tasks`.
     CheckLocalTasks(Completion<Option<u64>>),
@@ -78,6 +78,8 @@ pub(crate) struct Shared {
     pub(super) slow_call: SlowCall,
     /// The number of this core's unanswered calls for which a shutdown waits.
     pub(crate) awaited_calls: Cell<usize>,
+    /// Whether the current poll waits for a call of another core.
+    pub(crate) awaits_other_core: Cell<bool>,
     /// A task of a group adds the time that it has used outside of the group's turn. The group is charged for it after the poll.
     pub(crate) borrowed_nanos: Cell<u64>,
     pub(super) timers: Timers,
@@ -118,23 +120,30 @@ impl LocalCore {
         CURRENT.try_with(|current| current.borrow().clone()).ok()?
     }
 
+    /// Like [`try_current`](Self::try_current), but cheaper. `access` must not run any code of the program, which might enter another core.
+    #[inline(always)]
+    pub(crate) fn with_current<R>(access: impl FnOnce(&Self) -> R) -> Option<R> {
+        CURRENT.try_with(|current| current.borrow().as_ref().map(access)).ok()?
+    }
+
     /// Returns the virtual time if this thread is a simulated core.
     #[inline]
     pub(crate) fn simulated_time() -> Option<Instant> {
-        Self::try_current().filter(|core| core.is_simulated).map(|core| core.now().at)
+        Self::with_current(|core| core.is_simulated.then(|| core.now().at))?
     }
 
     /// Wakes a task that yields, once the other tasks have run.
+    #[inline]
     pub(super) fn defer(&self, waker: &Waker) {
         // A group has its own rounds, and a shutdown needs all ready tasks in one queue.
-        if self.is_simulated || self.is_shutting_down() || Group::current().is_some() {
+        if self.is_simulated || self.is_shutting_down() || Group::current_id().is_some() {
             waker.wake_by_ref();
         } else {
             self.run_queue.defer(waker.clone());
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn queue(&self, operation: Operation) {
         self.operations.borrow_mut().push_back(operation);
     }
@@ -200,11 +209,17 @@ impl LocalCore {
     }
 
     /// Runs a closure on the thread pool as soon as there is room.
-    pub(crate) fn queue_blocking(&self, work: impl FnOnce() + Send + 'static) {
-        self.queue(Operation::QueueBlocking(Box::new(|| {
-            work();
+    pub(crate) fn spawn_blocking<R: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> JoinHandle<R> {
+        let (completion, handle) = join_handle::channel();
+        let closure: Closure = Box::new(|| {
+            completion.call_blocking(work);
             Box::new(())
-        })));
+        });
+        self.queue(Operation::QueueBlocking(closure, handle.abort_handle()));
+        handle
     }
 
     /// Returns the addresses of a host name, IPv4 first.
@@ -256,7 +271,7 @@ impl LocalCore {
         self.attachments.borrow_mut().push((TypeId::of::<T>(), value));
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn attachment<T: Any>(&self) -> Option<Rc<T>> {
         self.attachments.borrow().iter().find(|(id, _)| *id == TypeId::of::<T>())?.1.clone().downcast().ok()
     }
@@ -287,6 +302,7 @@ impl LocalCore {
             call_counts: CallCounts::default(),
             slow_call: SlowCall::default(),
             awaited_calls: Cell::new(0),
+            awaits_other_core: Cell::new(false),
             borrowed_nanos: Cell::new(0),
             sockets: Requests::default(),
             files: FileQueue::default(),
@@ -311,6 +327,11 @@ impl LocalCore {
     }
 
     #[inline]
+    pub(super) fn has_operations(&self) -> bool {
+        !self.operations.borrow().is_empty()
+    }
+
+    #[inline(always)]
     pub(super) fn next_operation(&self) -> Option<Operation> {
         self.operations.borrow_mut().pop_front()
     }

@@ -1,8 +1,8 @@
 //! The closures that the tasks of one core pass to the thread pool.
 
-use super::join_handle::Completion;
+use super::join_handle::{AbortHandle, Completion};
 use super::oneshot::Sender;
-use machine::{BlockingWork, Context, Parcel, WorkError};
+use machine::{BlockingWork, Context, Parcel, WorkError, catch_panic};
 use std::any::Any;
 use std::collections::VecDeque;
 
@@ -17,7 +17,9 @@ pub(super) type ResultSender = Sender<Result<AnyValue, WorkError>>;
 #[derive(Default)]
 pub(super) struct Pool {
     started: BlockingWork<Option<ResultSender>, AnyValue>,
-    waiting: VecDeque<Closure>,
+    waiting: VecDeque<(Closure, AbortHandle)>,
+    /// The length of `waiting` after the aborted closures were last removed from it.
+    waiting_after_sweep: usize,
     on_idle: Option<Completion<()>>,
 }
 
@@ -28,9 +30,12 @@ impl Pool {
     }
 
     /// Starts a closure as soon as there is room. The closure must deliver its own result.
-    pub(super) fn queue(&mut self, work: Closure, cx: &mut impl Context) {
-        self.waiting.push_back(work);
+    pub(super) fn queue(&mut self, work: Closure, handle: AbortHandle, cx: &mut impl Context) {
+        self.waiting.push_back((work, handle));
         self.start_next(cx);
+        if self.waiting.len() > 2 * self.waiting_after_sweep {
+            self.drop_aborted();
+        }
     }
 
     pub(super) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {
@@ -51,8 +56,18 @@ impl Pool {
         self.started.pending() + self.waiting.len()
     }
 
+    /// Runs whenever the queue has doubled. Closures that time out therefore cannot pile up while all threads are stuck.
+    fn drop_aborted(&mut self) {
+        let aborted: VecDeque<_>;
+        (aborted, self.waiting) = self.waiting.drain(..).partition(|(_, handle)| handle.is_aborted());
+        self.waiting_after_sweep = self.waiting.len();
+        // The panic hook reports the panic of a destructor, which must not end the core.
+        aborted.into_iter().for_each(|closure| _ = catch_panic(|| drop(closure)));
+    }
+
     fn start_next(&mut self, cx: &mut impl Context) {
-        if let Some(work) = self.waiting.pop_front_if(|_| self.started.pending() < PENDING_MAX) {
+        if let Some((work, _)) = self.waiting.pop_front_if(|_| self.started.pending() < PENDING_MAX) {
+            self.waiting_after_sweep = self.waiting_after_sweep.min(self.waiting.len());
             self.start(work, None, cx);
         }
     }

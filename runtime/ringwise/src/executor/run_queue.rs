@@ -71,10 +71,11 @@ impl RunQueue {
     }
 
     /// Sets the entry that the next wake-up of a task queues.
-    #[inline]
+    #[inline(always)]
     pub(super) fn set_waiting(&self, task: Key, entry: Option<Woken>) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() <= task.index as usize {
+            std::hint::cold_path();
             waiting.resize(task.index as usize + 1, None);
         }
         waiting[task.index as usize] = entry;
@@ -84,7 +85,7 @@ impl RunQueue {
         self.waiting.borrow().get(task.index as usize).is_some_and(Option::is_some)
     }
 
-    #[inline]
+    #[inline(always)]
     fn wake_slot(&self, slot: u32) {
         if let Some(entry) = self.waiting.borrow_mut().get_mut(slot as usize).and_then(Option::take) {
             self.append(entry);
@@ -120,10 +121,12 @@ impl RunQueue {
         self.append(entry);
     }
 
-    #[inline]
+    #[inline(always)]
     fn append(&self, entry: Woken) {
         match entry {
-            Woken::Grouped(task) if !self.ignores_groups.get() => self.grouped.borrow_mut().push_back(task),
+            Woken::Grouped(task) if !self.ignores_groups.get() => {
+                self.grouped.borrow_mut().push_back(Key::from_bits(task))
+            }
             _ => self.woken.borrow_mut().push_back(entry),
         }
     }
@@ -156,7 +159,7 @@ impl RunQueue {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn pop(&self) -> Option<Woken> {
         self.empty_inbox();
         self.take_next(&mut self.woken.borrow_mut())
@@ -224,7 +227,7 @@ impl WakeByNumber for RunQueue {
 
 impl Wake for ConnectionWaker {
     fn wake(self: Arc<Self>) {
-        let entry = Woken::Connection(self.conn);
+        let entry = Woken::Connection(self.conn.to_bits());
         if !RunQueue::wake_locally(self.inbox.id, |queue| queue.append(entry)) {
             self.inbox.send(entry);
         }

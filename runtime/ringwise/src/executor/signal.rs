@@ -21,6 +21,7 @@ impl Signal {
         self.wake_waiters();
     }
 
+    #[inline]
     pub(super) fn is_raised(&self) -> bool {
         self.is_raised.get()
     }
@@ -41,6 +42,7 @@ impl Signal {
     }
 
     /// Returns whether a wait has completed since the last call.
+    #[inline]
     pub(super) fn take_was_noticed(&self) -> bool {
         self.was_noticed.take()
     }

@@ -21,19 +21,22 @@ impl Timer {
         Self { deadline, registration: None }
     }
 
+    #[inline]
     pub(crate) fn deadline(&self) -> Instant {
         self.deadline
     }
 
     /// Changes the deadline. A task of this core that waits for the timer need not poll it again.
+    #[inline]
     pub(crate) fn reset(&mut self, deadline: Instant) {
         self.registration = self.cancel().map(|waker| LocalCore::current().timers.register(deadline, waker));
         self.deadline = deadline;
     }
 
+    #[inline]
     fn cancel(&mut self) -> Option<Waker> {
-        let registration = self.registration.take()?;
-        LocalCore::try_current()?.timers.cancel(self.deadline, registration)
+        let registration = self.registration.take().filter(Registration::has_entry)?;
+        LocalCore::with_current(|core| core.timers.cancel(self.deadline, registration))?
     }
 }
 
@@ -62,7 +65,7 @@ pub(crate) fn yield_now() -> impl Future<Output = ()> {
         if !std::mem::replace(&mut has_yielded, true) {
             let core = LocalCore::current();
             // Simulated time passes only while tasks sleep. A group would lose its share if its tasks slept.
-            if !core.is_simulated || Group::current().is_some() {
+            if !core.is_simulated || Group::current_id().is_some() {
                 core.defer(cx.waker());
                 return Poll::Pending;
             }

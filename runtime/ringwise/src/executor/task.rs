@@ -15,8 +15,8 @@ pub(crate) struct Task {
     pub(super) name: Name,
     pub(super) group: Option<Group>,
     pub(super) future: BoxFuture<()>,
-    /// Whether its last poll was short.
-    pub(super) is_quick: bool,
+    /// Whether its last poll was short. It is `None` before the first.
+    pub(super) was_quick: Option<bool>,
 }
 
 /// How a shutdown treats a task.
@@ -48,7 +48,7 @@ impl Task {
     /// Creates a task without a handle. Its panic is only logged.
     #[inline]
     pub(crate) fn new(role: Role, name: Name, future: BoxFuture<()>) -> Self {
-        Self { role, name, group: None, future, is_quick: false }
+        Self { role, name, group: None, future, was_quick: None }
     }
 
     #[inline]
@@ -70,7 +70,7 @@ impl Task {
     /// Returns the task's entry for the run queue.
     #[inline]
     pub(super) fn entry(&self, key: Key) -> Woken {
-        if self.group.is_some() { Woken::Grouped(key) } else { Woken::Task(key) }
+        if self.group.is_some() { Woken::Grouped(key.to_bits()) } else { Woken::Task(key.to_bits()) }
     }
 }
 

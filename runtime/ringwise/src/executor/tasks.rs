@@ -10,7 +10,7 @@ use machine::id::Key;
 use machine::{Instant, Slab, catch_panic};
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::Context;
 
 pub(super) struct Tasks {
     tasks: Slab<Task>,
@@ -34,7 +34,7 @@ impl Tasks {
         self.finished
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn spawn(&mut self, task: Task) {
         self.unfinished += usize::from(task.role == Role::Work);
         let entry = task.entry(self.tasks.next_key());
@@ -70,7 +70,7 @@ impl Tasks {
     /// Queues every woken task once more. The scheduler of groups may have held its entry.
     pub(super) fn requeue_woken(&self) {
         for (key, _) in self.tasks.iter().filter(|(key, _)| !self.queue.is_waiting(*key)) {
-            self.queue.push(Woken::Task(key));
+            self.queue.push(Woken::Task(key.to_bits()));
         }
     }
 
@@ -84,11 +84,11 @@ impl Tasks {
     }
 
     /// Polls a task, and then passes it to `polled`. Returns whether the task has ended. The caller must then remove it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn poll(&mut self, key: Key, now: Instant, polled: impl FnOnce(&mut Task)) -> bool {
         let Some(task) = self.tasks.get_mut(key) else { return false };
         self.queue.set_waiting(key, Some(task.entry(key)));
-        if task.is_quick {
+        if task.was_quick == Some(true) {
             cooperation::begin_quick_poll(now);
         } else {
             cooperation::begin_poll();
@@ -97,10 +97,7 @@ impl Tasks {
         let waker = ManuallyDrop::new(self.queue.waker(key));
         let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&waker)));
         polled(task);
-        if let Err(panic) = &poll {
-            log_failure(&task.name, format_args!("it panicked: {panic}"));
-        }
-        poll != Ok(Poll::Pending)
+        poll.map_or_else(|panic| report_panic(task, &panic), |poll| poll.is_ready())
     }
 
     /// Drops a task, and returns whether it was work.
@@ -113,4 +110,11 @@ impl Tasks {
         self.tasks.discard(key);
         was_work
     }
+}
+
+/// Returns true, because the task has ended.
+#[cold]
+fn report_panic(task: &Task, panic: &str) -> bool {
+    log_failure(&task.name, format_args!("it panicked: {panic}"));
+    true
 }

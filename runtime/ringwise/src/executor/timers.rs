@@ -66,6 +66,13 @@ struct Entry {
     next: Option<Key>,
 }
 
+impl Registration {
+    #[inline]
+    pub(super) fn has_entry(&self) -> bool {
+        self.entry.is_some()
+    }
+}
+
 impl Timers {
     pub(super) fn new(now: Instant, is_exact: bool) -> Self {
         Self {
@@ -82,6 +89,7 @@ impl Timers {
         self.now.set(now);
     }
 
+    #[inline]
     pub(super) fn poll(
         &self,
         deadline: Instant,
@@ -91,6 +99,7 @@ impl Timers {
         if let Some(Registration { entry, .. }) = registration.filter(|known| known.timers == self.id) {
             let mut lists = self.lists.borrow_mut();
             let Some(entry) = entry.and_then(|key| lists.entries.get_mut(key)) else {
+                *registration = Some(Registration { timers: self.id, entry: None });
                 return Poll::Ready(());
             };
             entry.waker.clone_from(waker);
@@ -104,7 +113,7 @@ impl Timers {
         Poll::Pending
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn register(&self, deadline: Instant, waker: Waker) -> Registration {
         let slack = (deadline.nanos_since(self.now.get()) / SLACK_DIVISOR).min(SLACK_NANOS_MAX);
         let limit = Instant::from_nanos(deadline.nanos().saturating_add(slack));
@@ -112,7 +121,6 @@ impl Timers {
     }
 
     /// Removes an entry. The entry of another core stays there until its deadline.
-    #[inline]
     pub(super) fn cancel(&self, deadline: Instant, registration: Registration) -> Option<Waker> {
         let entry = registration.entry.filter(|_| registration.timers == self.id)?;
         self.lists.borrow_mut().remove(deadline, entry)

@@ -24,19 +24,20 @@ enum Source<R> {
 /// The caller's side of a slot. Dropping it before the answer abandons the call.
 struct Answer<R> {
     slot: Arc<Lock<Slot<R, dyn Send>>>,
+    is_local: bool,
     /// Whether the next poll may be able to start the call itself.
     may_start: bool,
     is_taken: bool,
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn new_call<T: 'static, R: Send + 'static>(
     address: Address,
     is_local: bool,
     body: impl AsyncFnOnce(&T) -> io::Result<R> + Send + 'static,
 ) -> (Envelope, Call<R>) {
     let (envelope, slot) = call::new(address, body);
-    (envelope, Call(Source::Shard(Answer { slot, may_start: is_local, is_taken: false })))
+    (envelope, Call(Source::Shard(Answer { slot, is_local, may_start: is_local, is_taken: false })))
 }
 
 impl<R> Answer<R> {
@@ -47,7 +48,13 @@ impl<R> Answer<R> {
             mem::take(&mut self.may_start) && ready!(poll_cooperatively(cx, |_| Poll::Ready(self.run())));
         let mut slot = self.slot.lock();
         if !has_run && !slot.is_answered {
-            slot.caller.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+            match &mut slot.caller {
+                Some(caller) => caller.clone_from(cx.waker()),
+                None => slot.caller = Some(cx.waker().clone()),
+            }
+            if !self.is_local {
+                LocalCore::with_current(|core| core.awaits_other_core.set(true));
+            }
             return Poll::Pending;
         }
         let outcome = slot.outcome.take();

@@ -11,6 +11,7 @@ use prefetch_index::prefetch_index;
 use std::any::Any;
 use std::future::poll_fn;
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -24,6 +25,7 @@ pub(super) struct Address {
     pub(super) place: Place,
     /// The weight of the call in the bounds on calls.
     pub(super) bytes: usize,
+    pub(super) is_of_group: bool,
 }
 
 /// A call on its way to the shard or back. Dropping it answers the caller, who learns that the shards have stopped if there is no result.
@@ -59,7 +61,16 @@ trait Content: Send + Sync {
     fn prefetch(&self);
 }
 
-#[inline]
+impl Address {
+    /// Returns the address of a call that the current task makes.
+    #[track_caller]
+    #[inline]
+    pub(super) fn new(set: SetId, partition: usize, bytes: usize) -> Self {
+        Self { set, partition, place: Location::caller(), bytes, is_of_group: Group::current_id().is_some() }
+    }
+}
+
+#[inline(always)]
 pub(super) fn new<T: 'static, R: Send + 'static>(
     address: Address,
     body: impl AsyncFnOnce(&T) -> io::Result<R> + Send + 'static,
@@ -68,7 +79,11 @@ pub(super) fn new<T: 'static, R: Send + 'static>(
     let slot =
         Slot { outcome: None, is_answered: false, is_abandoned: false, caller: None, runner: None, body };
     let slot = Arc::new(Lock::new(slot));
-    let envelope = Envelope { address, group: Group::current(), slot: Some(slot.clone()) };
+    let envelope = Envelope {
+        address,
+        group: address.is_of_group.then(Group::current).flatten(),
+        slot: Some(slot.clone()),
+    };
     (envelope, slot)
 }
 

@@ -7,7 +7,7 @@
 mod call_task;
 
 use super::call::{Address, Envelope};
-use super::lane::{Bundle, Lane, UNSTARTED_CALLS_MAX};
+use super::lane::{Bundle, Lane, UNSTARTED_CALLS_MAX, Weights};
 use super::layout::SetId;
 use super::members::Members;
 use crate::executor::group::Group;
@@ -26,7 +26,7 @@ const DISPATCH_TIME_MAX: Duration = Duration::from_micros(100);
 /// The dispatcher also yields after this many calls, because they take no time in a simulation.
 const DISPATCHED_MAX: u32 = 1024;
 /// Reading the clock takes about as long as a short call, so the dispatcher does so only after this many calls.
-const CALLS_PER_CLOCK_READING: u32 = 4;
+const CALLS_PER_CLOCK_READING: u32 = 8;
 /// The calls of a larger bundle would push each other out of the first-level cache.
 const PREFETCHED_MAX: usize = 256;
 
@@ -62,14 +62,20 @@ impl Hub {
         hub
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn send(&self, core: &LocalCore, owner: CoreId, call: Envelope) {
         let counts = &core.call_counts;
         if owner == core.shard.core { &counts.local } else { &counts.remote }.update(|count| count + 1);
         if !self.change_lane(core, owner, |lane| lane.push_call(call)) {
-            let abandoned = self.lanes[owner.index()].borrow_mut().take_abandoned();
-            abandoned.into_iter().for_each(|call| self.finish(core, call));
+            self.withdraw_abandoned(core, owner);
         }
+    }
+
+    #[cold]
+    fn withdraw_abandoned(&self, core: &LocalCore, owner: CoreId) {
+        self.change_lane(core, owner, Lane::take_abandoned)
+            .into_iter()
+            .for_each(|call| self.finish(core, call));
     }
 
     /// Starts the call with this slot for the task that polls its future, if it is next in order. Returns whether it has ended.
@@ -81,7 +87,7 @@ impl Hub {
         let own = core.shard.core;
         let is_next = |call: &mut Envelope| {
             call.has_slot(slot)
-                && call.group.as_ref().map(Group::id) == Group::current().as_ref().map(Group::id)
+                && call.group.as_ref().map(Group::id) == Group::current_id()
                 && !self.unstarted.precedes(own, call.address)
         };
         let Some(mut call) = self.lanes[own.index()].borrow_mut().pop_call_if(is_next) else { return false };
@@ -96,7 +102,7 @@ impl Hub {
     }
 
     /// Polls a call for the first time, and returns its rest if it has to wait.
-    #[inline]
+    #[inline(always)]
     pub(super) fn start(&self, core: &LocalCore, call: &mut Envelope) -> Option<BoxFuture<()>> {
         let Address { set, place, .. } = call.address;
         if self.members.has_too_many_abandoned(call.address) {
@@ -110,11 +116,11 @@ impl Hub {
 
     /// Lets the caller's core send further calls.
     #[inline]
-    pub(super) fn count_start(&self, core: &LocalCore, caller: CoreId, Address { bytes, .. }: Address) {
+    pub(super) fn count_start(&self, core: &LocalCore, caller: CoreId, call: Address) {
         if caller == core.shard.core {
-            self.change_lane(core, caller, |lane| lane.on_started(bytes));
+            self.change_lane(core, caller, |lane| lane.on_started(Weights::of(call)));
         } else {
-            self.change_lane(core, caller, |lane| lane.count_start(bytes));
+            self.change_lane(core, caller, |lane| lane.count_start(call));
         }
     }
 
@@ -128,7 +134,7 @@ impl Hub {
     }
 
     /// Changes a lane, and makes sure that its new content will be sent or started.
-    #[inline]
+    #[inline(always)]
     fn change_lane<R>(&self, core: &LocalCore, other: CoreId, change: impl FnOnce(&mut Lane) -> R) -> R {
         let mut lane = self.lanes[other.index()].borrow_mut();
         let result = change(&mut lane);
@@ -145,13 +151,12 @@ impl Hub {
     #[inline]
     fn require_dispatcher(&self, core: &LocalCore) {
         if !self.has_dispatcher.replace(true) {
-            // Destructors may still make calls after the end of the main task has cancelled the local tasks.
-            core.start(Role::Relay, Name::Fixed("the calls of shards"), dispatch());
+            start_dispatcher(core);
         }
     }
 
     fn receive(&self, core: &LocalCore, from: CoreId, bundle: Bundle) {
-        let Bundle { mut calls, mut replies, started_bytes } = bundle;
+        let Bundle { mut calls, mut replies, started } = bundle;
         calls.iter().chain(&replies).take(PREFETCHED_MAX).for_each(Envelope::prefetch);
         if !calls.is_empty() {
             self.require_dispatcher(core);
@@ -159,8 +164,8 @@ impl Hub {
         self.arrived.borrow_mut().extend(calls.drain(..).map(|call| (from, call)));
         replies.drain(..).for_each(|reply| self.finish(core, reply));
         self.lanes[from.index()].borrow_mut().reuse([calls, replies]);
-        if started_bytes > 0 {
-            self.change_lane(core, from, |lane| lane.on_started(started_bytes));
+        if started.total() > 0 {
+            self.change_lane(core, from, |lane| lane.on_started(started));
         }
     }
 
@@ -203,6 +208,12 @@ impl Hub {
             None => self.reply(core, caller, call),
         }
     }
+}
+
+#[inline(never)]
+fn start_dispatcher(core: &LocalCore) {
+    // Destructors may still make calls after the end of the main task has cancelled the local tasks.
+    core.start(Role::Relay, Name::Fixed("the calls of shards"), dispatch());
 }
 
 /// Starts the calls that are waiting, and ends when there are none.

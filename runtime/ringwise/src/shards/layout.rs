@@ -72,6 +72,9 @@ impl Layout {
     /// Stored data depends on the result for a fixed number of partitions, so it must never change.
     #[inline]
     pub(super) fn partition_of(&self, key: &[u8]) -> usize {
+        if self.owners.len() == 1 {
+            return 0;
+        }
         let hash = hash64(key, 0);
         match &self.ring {
             Some(ring) => ring.owner(hash).map_or(0, |(_, core)| core.index()),

@@ -28,8 +28,8 @@ pub(super) struct Members {
 
 #[derive(Default)]
 pub(super) struct Member {
-    /// The shards by their partitions.
-    shards: BTreeMap<usize, Rc<dyn Any>>,
+    /// The shards of this core, indexed by their partitions.
+    shards: Vec<Option<Rc<dyn Any>>>,
     made: u64,
     unanswered: usize,
     on_idle: Option<Sender<u64>>,
@@ -37,7 +37,7 @@ pub(super) struct Member {
 
 impl Members {
     pub(super) fn new() -> Self {
-        let cores = Member { shards: [(0, Rc::new(()) as Rc<dyn Any>)].into(), ..Member::default() };
+        let cores = Member { shards: vec![Some(Rc::new(()))], ..Member::default() };
         Self {
             sets: RefCell::new([(SetId::CORES, cores)].into()),
             running: Cell::new(None),
@@ -57,16 +57,19 @@ impl Members {
 
     /// Drops the shard if the set has been removed.
     pub(super) fn add_shard(&self, set: SetId, partition: usize, shard: Rc<dyn Any>) {
-        self.with(set, |member| member.shards.insert(partition, shard.clone()));
+        self.with(set, |member| {
+            member.shards.resize(member.shards.len().max(partition + 1), None);
+            member.shards[partition] = Some(shard.clone());
+        });
     }
 
     #[inline]
     pub(super) fn shard(&self, Address { set, partition, .. }: Address) -> Option<Rc<dyn Any>> {
-        self.with(set, |member| member.shards.get(&partition).cloned())?
+        self.with(set, |member| member.shards.get(partition)?.clone())?
     }
 
     pub(super) fn take_shard(&self, set: SetId, partition: usize) -> Option<Rc<dyn Any>> {
-        self.with(set, |member| member.shards.remove(&partition))?
+        self.with(set, |member| member.shards.get_mut(partition)?.take())?
     }
 
     /// Counts a new call, or returns false if it must be refused. During a stop, only the set's own calls may make further calls.
@@ -100,7 +103,7 @@ impl Members {
     /// Records that a waiting call has lost its caller, or that such a call has ended.
     pub(super) fn count_abandoned(
         &self,
-        Address { set, partition, place, bytes }: Address,
+        Address { set, partition, place, bytes, .. }: Address,
         is_waiting: bool,
     ) {
         let change = |total: usize| if is_waiting { total + bytes } else { total - bytes };
@@ -127,7 +130,7 @@ impl Members {
         Some(made.await)
     }
 
-    #[inline]
+    #[inline(always)]
     fn with<R>(&self, set: SetId, access: impl FnOnce(&mut Member) -> R) -> Option<R> {
         self.sets.borrow_mut().get_mut(&set).map(access)
     }

@@ -50,8 +50,8 @@ pub enum MissedTickBehavior {
 
 impl Interval {
     /// Waits for the next tick, and returns the time for which it was scheduled. Dropping the future loses no tick.
-    pub async fn tick(&mut self) -> Instant {
-        poll_fn(|cx| self.poll_tick(cx)).await
+    pub fn tick(&mut self) -> impl Future<Output = Instant> {
+        poll_fn(|cx| self.poll_tick(cx))
     }
 
     /// The form of [`tick`](Self::tick) for implementations of `Future` and `Stream`.
@@ -67,7 +67,7 @@ impl Interval {
                 lateness - Duration::from_nanos_u128(lateness.as_nanos() % self.period.as_nanos())
             }
         };
-        self.schedule_after(scheduled + shift);
+        self.next.postpone(shift.saturating_add(self.period));
         Poll::Ready(scheduled)
     }
 

@@ -34,6 +34,7 @@ pub struct Sleep {
 impl Sleep {
     /// Returns the time at which the sleep ends.
     #[must_use]
+    #[inline]
     pub fn deadline(&self) -> Instant {
         self.deadline.unwrap_or_else(|| Instant::from_core(self.timer.deadline()))
     }
@@ -49,6 +50,19 @@ impl Sleep {
     pub fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
         self.deadline = Some(deadline);
         self.timer.reset(deadline.to_core());
+    }
+
+    /// Moves the deadline. That is cheaper than a reset, which converts between the clocks.
+    #[inline]
+    pub(super) fn postpone(&mut self, duration: Duration) {
+        let deadline = self.deadline().saturating_add(duration);
+        let current = self.timer.deadline();
+        self.deadline = Some(deadline);
+        self.timer.reset(if current > machine::Instant::ZERO {
+            current + duration
+        } else {
+            deadline.to_core()
+        });
     }
 }
 

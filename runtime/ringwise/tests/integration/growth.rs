@@ -3,8 +3,9 @@
 use crate::allocator::ALLOCATED;
 use ringwise::fs::{self, File};
 use ringwise::shards::Sharded;
-use ringwise::task::{Group, JoinHandle, spawn, yield_now};
+use ringwise::task::{Group, JoinHandle, spawn, spawn_blocking, yield_now};
 use std::io;
+use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 
 async fn check(work: impl AsyncFn(usize) -> io::Result<()>) -> io::Result<()> {
@@ -62,4 +63,20 @@ async fn partitions() -> io::Result<()> {
         shards.stop(async |()| Ok(())).await
     })
     .await
+}
+
+#[ringwise::test(seeds = 1)]
+async fn aborted_closures_leave_the_queue_of_a_busy_pool() -> io::Result<()> {
+    let awaited = Vec::from_iter((0..600).map(|number| spawn_blocking(move || number)));
+    let witness = Arc::new(());
+    for _ in 0..3000 {
+        let captured = witness.clone();
+        spawn_blocking(move || drop(captured)).abort();
+    }
+    yield_now().await;
+    assert!(Arc::strong_count(&witness) < 200, "{}", Arc::strong_count(&witness));
+    for (number, closure) in awaited.into_iter().enumerate() {
+        assert_eq!(closure.await?, number);
+    }
+    Ok(())
 }

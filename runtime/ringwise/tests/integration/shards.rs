@@ -37,6 +37,7 @@ macro_rules! everywhere {
 }
 
 mod calls;
+mod pipelines;
 
 /// Counts the values that exist.
 struct Alive(Arc<AtomicUsize>);

@@ -19,7 +19,9 @@ cases! { count;
 /// Makes calls that each carry a vector of this many bytes.
 async fn call(partition: usize, callers: u64, count: u64, bytes: usize) -> Result {
     with_shards(callers, count, async move |shards, number| {
-        assert!(shards.call(partition, number, vec![1; bytes]).await? > 0);
+        // With AVX-512, a `memset` of no bytes at a dangling address takes longer than a call.
+        let payload = if bytes == 0 { Vec::new() } else { vec![1; bytes] };
+        assert!(shards.call(partition, number, payload).await? > 0);
         Ok(())
     })
     .await

@@ -1,6 +1,6 @@
 //! Passes the events of a service to the parts of its executor. The events of streams go straight to `Executor::sockets`.
 
-use super::{Executor, SHUTDOWN_TIMER, THREAD_TIMER, WAKE_TIMER};
+use super::{Executor, RELEASE_TIMER, SHUTDOWN_TIMER, THREAD_TIMER, WAKE_TIMER};
 use crate::executor::budget::Budget;
 use crate::executor::jobs::JobParcel;
 use crate::executor::local_core::Continuation;
@@ -76,6 +76,10 @@ impl Executor {
                 self.turn_began.get_or_insert(cx.now());
             }
             THREAD_TIMER => self.advance(user, cx),
+            RELEASE_TIMER => {
+                self.sockets.release_output(cx);
+                self.advance(user, cx);
+            }
             SHUTDOWN_TIMER => {
                 self.time_out_shutdown(user, cx);
                 self.advance(user, cx);

@@ -3,30 +3,19 @@
 //! Tasks that have yielded on a real core continue at the end of a later turn, once no other task is ready. They therefore delay neither
 //! the input of that turn nor, by much, its replies.
 
-use super::Executor;
+use super::{Executor, HOLD_TIME_MAX, RELEASE_TIMER};
 use crate::executor::budget::{Budget, POLLS_TIME_MAX, QUIET_TURN_TIME};
-use crate::executor::cooperation;
 use crate::executor::inbox::Woken;
 use crate::executor::task::Role;
 use crate::executor::user::User;
 use machine::id::Key;
-use machine::{Context, Instant, RuntimeRequests as _};
+use machine::{ConnId, Context, Instant, RuntimeRequests as _};
 use reactor::fast_clock;
 use std::time::Duration;
 
-/// A poll that has taken less time than this has not computed much.
-const QUICK_POLL_NANOS_MAX: u64 = 5_000;
 /// The stall detector learns the name of a task only if this much time has passed since the last name. The earlier polls then count as
 /// that task's, but they are far too short to cause a warning.
 const UNNAMED_NANOS_MAX: u64 = 50_000;
-
-/// Reads the clock once for each poll.
-#[derive(Default)]
-pub(super) struct PollClock {
-    /// The end of the last poll, or the start of the event if that is later.
-    now: Instant,
-    named_at: Instant,
-}
 
 impl Executor {
     /// Does the work that an event has made possible.
@@ -74,27 +63,26 @@ impl Executor {
     }
 
     /// Does one piece of work. Returns false if there is none.
-    #[inline]
+    #[inline(always)]
     fn step(&mut self, user: &mut impl User, cx: &mut impl Context) -> bool {
         self.sockets.execute_requests(cx);
-        if let Some(operation) = self.core.next_operation() {
-            cooperation::begin_poll();
-            self.start_operation(operation, user, cx);
+        if self.core.has_operations() {
+            self.start_next_operation(user, cx);
         } else if !user.step(cx) {
             match self.budget.has_polls().then(|| self.core.run_queue.pop()).flatten() {
                 Some(Woken::Task(task) | Woken::Grouped(task)) => {
                     self.budget.count_poll();
-                    self.poll(task, cx);
+                    self.poll(Key::from_bits(task), cx);
                 }
-                Some(Woken::Buffers(conn)) => self.sockets.recount(conn, cx),
-                Some(Woken::Connection(conn)) => user.on_connection_woken(conn, cx),
+                Some(Woken::Buffers(conn)) => self.sockets.recount(ConnId::from_bits(conn), cx),
+                Some(Woken::Connection(conn)) => user.on_connection_woken(ConnId::from_bits(conn), cx),
                 None => return false,
             }
         }
         true
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn poll(&mut self, key: Key, cx: &mut impl Context) {
         self.polls += 1;
         self.shutdown.count_poll();
@@ -102,8 +90,7 @@ impl Executor {
         let (clock, is_simulated) = (&mut self.clock, self.core.is_simulated);
         let has_ended = self.tasks.poll(key, clock.now, |task| {
             if !is_simulated {
-                let began = std::mem::replace(&mut clock.now, fast_clock::estimate());
-                task.is_quick = task.group.is_none() && clock.now.nanos_since(began) < QUICK_POLL_NANOS_MAX;
+                task.was_quick = Some(clock.count_poll(task.was_quick) && task.group.is_none());
             }
             if is_simulated || clock.now.nanos_since(clock.named_at.max(cx.now())) >= UNNAMED_NANOS_MAX {
                 clock.named_at = clock.now;
@@ -112,6 +99,9 @@ impl Executor {
             }
         });
         self.core.set_time(cx.clocks());
+        if self.core.awaits_other_core.take() && self.sockets.hold_output(cx) {
+            cx.set_timer_at(RELEASE_TIMER, cx.now() + HOLD_TIME_MAX);
+        }
         // A task that reacts to the shutdown gets time to clean up.
         if self.core.shutdown.take_was_noticed() {
             self.tasks.set_role(key, Role::Work);

@@ -63,7 +63,7 @@ impl Drop for BlobGuard {
         self.0.bytes.fetch_sub(self.1, SeqCst);
         if let Some((inbox, id)) = &*self.0.stream() {
             // The reactor drops blobs after the last event of a turn.
-            inbox.send(Woken::Buffers(*id));
+            inbox.send(Woken::Buffers(id.to_bits()));
         }
     }
 }

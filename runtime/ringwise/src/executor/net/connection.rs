@@ -2,6 +2,7 @@
 
 mod arrival;
 mod direct;
+mod hold;
 
 use super::charge::Charge;
 use super::failure::Failure;
@@ -9,6 +10,7 @@ use super::input::Unread;
 use super::output::Output;
 pub(super) use arrival::Recipient;
 use direct::Direct;
+use hold::Hold;
 use machine::blob::BLOB_MIN;
 use machine::direct_io::ReadMode;
 use machine::task_sockets::Socket;
@@ -43,6 +45,7 @@ pub(super) struct Connection {
     /// Whether a flush has ever had to wait for the peer.
     has_blocked_flush: bool,
     output: Output,
+    hold: Hold,
     /// `None` if the app has no buffer budget.
     pub(super) charge: Option<Box<Charge>>,
     reading: Reading,
@@ -117,6 +120,7 @@ impl Connection {
             has_lent_input: false,
             has_blocked_flush: false,
             output: Output::default(),
+            hold: Hold::None,
             charge: None,
             reading: Reading::Open,
             writing: Writing::Blocked,
@@ -280,8 +284,12 @@ impl Connection {
 
     #[inline]
     pub(super) fn has_changes(&self) -> bool {
-        !self.output.is_empty()
-            || self.reading == Reading::Resuming
+        !self.output.is_empty() || self.has_other_changes()
+    }
+
+    #[inline]
+    fn has_other_changes(&self) -> bool {
+        self.reading == Reading::Resuming
             || self.writing == Writing::Closing
             || self.flush == Flush::Wanted
             || self.direct.has_changed
@@ -426,6 +434,7 @@ impl Connection {
         Self {
             reading,
             flush,
+            hold: Hold::None,
             direct: Direct::new(taken.direct.is_possible),
             reader: None,
             writer: None,

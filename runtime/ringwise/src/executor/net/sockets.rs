@@ -16,7 +16,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// A listener resets new connections while this many have left the kernel's backlog and wait for its task.
@@ -34,6 +34,8 @@ pub(crate) struct Sockets {
     listeners: BTreeMap<ListenerId, SharedBacklog>,
     /// The lookups of host names, by their tickets.
     lookups: BTreeMap<u64, Sender<io::Result<Vec<IpAddr>>>>,
+    /// The connections that have held back output since the last [release](Self::release_output).
+    held: Vec<Weak<RefCell<Connection>>>,
     has_budget: bool,
     /// How often input has arrived for a stream in this turn, and in the last turn that had any.
     inputs: usize,
@@ -51,6 +53,7 @@ impl Sockets {
             connections: Vec::new(),
             listeners: BTreeMap::new(),
             lookups: BTreeMap::new(),
+            held: Vec::new(),
             has_budget,
             inputs: 0,
             previous_inputs: 0,
@@ -62,13 +65,38 @@ impl Sockets {
     }
 
     /// Executes the requests that tasks have queued.
-    #[inline]
+    #[inline(always)]
     pub(in crate::executor) fn execute_requests(&mut self, cx: &mut impl Context) {
         while let Some(request) = self.requests.pop() {
             self.execute(request, cx);
         }
     }
 
+    /// Like [`execute_requests`](Self::execute_requests), after a poll that waits for another core. Returns true if the caller must
+    /// schedule a [release](Self::release_output).
+    #[inline(never)]
+    pub(in crate::executor) fn hold_output(&mut self, cx: &mut impl Context) -> bool {
+        let had_none = self.held.is_empty();
+        while let Some(request) = self.requests.pop() {
+            match request {
+                Request::ApplyChanges(connection) if connection.borrow().may_hold_output() => {
+                    if connection.borrow_mut().hold_output() {
+                        self.held.push(Rc::downgrade(&connection));
+                    }
+                }
+                request => self.execute(request, cx),
+            }
+        }
+        had_none && !self.held.is_empty()
+    }
+
+    pub(in crate::executor) fn release_output(&mut self, cx: &mut impl Context) {
+        for connection in self.held.drain(..).filter_map(|connection| connection.upgrade()) {
+            connection.borrow_mut().end_hold(cx);
+        }
+    }
+
+    #[inline(never)]
     fn execute(&mut self, request: Request, cx: &mut impl Context) {
         match request {
             Request::Dial(connection, dial) => self.insert(cx.dial(*dial), connection, cx),
@@ -119,6 +147,7 @@ impl Sockets {
     }
 
     fn close(&mut self, connection: &SharedConnection, cx: &mut impl Context) {
+        connection.borrow_mut().end_hold(cx);
         match self.remove(connection) {
             Some(id) if connection.borrow().extras().linger == Some(Duration::ZERO) => {
                 cx.task_sockets().send_and_reset(id)
@@ -271,6 +300,7 @@ impl Sockets {
         task: T,
         cx: &mut impl Context,
     ) {
+        stream.0.connection.borrow_mut().end_hold(cx);
         let id = self.remove(&stream.0.connection);
         let connection = stream.0.connection.borrow_mut().detach();
         let bytes = size_of::<Moving<T>>() + connection.input.bytes().len();

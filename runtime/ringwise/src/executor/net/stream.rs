@@ -254,7 +254,7 @@ impl Owner {
     #[inline]
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
         let mut connection = self.connection.borrow_mut();
-        let is_requested = connection.has_changes();
+        let is_requested = connection.has_changes() && !connection.interrupt_hold();
         let result = change(&mut connection);
         if !is_requested && connection.has_changes() {
             self.requests.push(Request::ApplyChanges(self.connection.clone()));

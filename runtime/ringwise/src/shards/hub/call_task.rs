@@ -50,7 +50,8 @@ impl Unstarted {
     /// Returns whether an earlier call of this caller to this shard has yet to start.
     #[inline]
     pub(super) fn precedes(&self, caller: CoreId, address: Address) -> bool {
-        self.0.borrow().contains_key(&route(caller, address))
+        let routes = self.0.borrow();
+        !routes.is_empty() && routes.contains_key(&route(caller, address))
     }
 
     fn pop(&self, route: Route) -> Weak<RefCell<CallTask>> {
@@ -102,7 +103,7 @@ impl CallTask {
                     None => {}
                 }
             }
-            if Group::current().is_some() {
+            if Group::current_id().is_some() {
                 core.borrowed_nanos.update(|nanos| nanos + task.borrow().borrowed_nanos);
             }
             // The lane bounds the calls that wait for their group, even if another task has started them.
@@ -136,7 +137,7 @@ impl CallTask {
         let group = self.reply.call.as_ref().and_then(|call| call.group.as_ref()).map(Group::id);
         let began = core.read_clock();
         self.start(core);
-        if group != Group::current().as_ref().map(Group::id) {
+        if group != Group::current_id() {
             self.borrowed_nanos = core.read_clock().nanos_since(began);
         }
     }

@@ -1,6 +1,7 @@
 //! When a call starts, what it inherits from its caller, and what happens after its caller has gone.
 
 use super::counters;
+use ringwise::app::Core;
 use ringwise::shards::Sharded;
 use ringwise::sim::Faults;
 use ringwise::sync::Semaphore;
@@ -11,6 +12,8 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Poll;
 
 everywhere! {
@@ -139,6 +142,46 @@ async fn call_keeps_the_share_of_its_callers_group() -> io::Result<()> {
         compaction.await??;
     }
     Ok(())
+}
+
+#[ringwise::test(seeds = 1, cores = 2)]
+async fn calls_of_a_group_delay_only_the_calls_of_their_shard() -> io::Result<()> {
+    const CALLS: usize = 12_000;
+    let shards = Sharded::start(4, async |_| Ok(())).await?;
+    for core in [0, 1].map(CoreId) {
+        let partitions = Vec::from_iter((0..4).filter(|partition| shards.core_of(*partition) == core));
+        let [crowded, other] = partitions[..] else { panic!("each core has two partitions") };
+        let (shards, started) = (shards.clone(), Arc::new(AtomicUsize::new(0)));
+        let count = move |partition, step| {
+            let started = started.clone();
+            shards.call_partition(partition, async move |()| Ok(started.fetch_add(step, Relaxed)))
+        };
+        let in_group = count.clone();
+        let calls = Group::new(1)
+            .spawn(async move { Vec::from_iter((0..CALLS).map(|_| in_group(crowded, 1))) })
+            .await?;
+        assert!(count(other, 0).await? < CALLS / 2);
+        assert_eq!(count(crowded, 0).await?, CALLS);
+        for (number, call) in calls.into_iter().enumerate() {
+            assert_eq!(call.await?, number);
+        }
+    }
+    shards.stop(async |()| Ok(())).await
+}
+
+#[ringwise::test(seeds = 1)]
+async fn endless_chains_of_calls_let_timers_run() {
+    const STEPS_MAX: usize = 200_000;
+    fn chain(steps: Arc<AtomicUsize>) {
+        if steps.fetch_add(1, Relaxed) < STEPS_MAX {
+            drop(Core::current().call(CoreId(0), move |()| chain(steps)));
+        }
+    }
+    let steps = Arc::new(AtomicUsize::new(0));
+    // These are more calls than a lane holds.
+    (0..5000).for_each(|_| chain(steps.clone()));
+    sleep(Duration::from_micros(1)).await;
+    assert!(steps.swap(STEPS_MAX, Relaxed) < STEPS_MAX);
 }
 
 #[test]
