@@ -67,6 +67,21 @@ note.delay("last").get()
     assert site.notes() == expected
 
 
+def test_a_task_can_be_revoked_before_its_submission(site):
+    site.worker()
+    site.run(f"""{PRELUDE}
+ids = "{uuid.uuid4()}", "{uuid.uuid4()}"
+sync()
+app.control.revoke(ids[0])
+app.control.revoke(ids[1], terminate=True)
+sync()
+results = [note.apply_async(["revoked"], task_id=each) for each in ids]
+until(lambda: all(result.state == "REVOKED" for result in results))
+note.delay("last").get()
+""")
+    assert site.notes() == ["last"]
+
+
 def test_inspection_shows_the_tasks_of_each_worker(site):
     site.run("""
 assert app.control.inspect().active() is None and app.control.ping() == []
@@ -107,12 +122,15 @@ def test_a_revocation_outlives_the_service_and_the_worker(stores, tmp_path):
     site.hold("first")
     [task] = site.service.get("/tasks").json()["tasks"]
     assert site.service.post("/revoke", json={"task_ids": [task["task_id"]]}).json() == {"cancelled": 0, "task_ids": []}
+    unsubmitted = site.imported().app.AsyncResult(uuid.uuid4())
+    unsubmitted.revoke()
     site.service.kill()
     worker.kill()
     site.service.start()
     site.worker()
     result = site.imported().app.result(task["task_id"])
-    until(result.ready, "the task to be cancelled")
+    site.imported().note.apply_async(["revoked"], task_id=unsubmitted.id)
+    until(lambda: result.ready() and unsubmitted.ready(), "the tasks to be cancelled")
     assert (
         result.state == "REVOKED"
         and result.status()["error"] == "the task was revoked"

@@ -231,3 +231,11 @@ def test_one_off_schedule_runs_although_its_previous_task_is_still_queued(stores
         site.schedules.set("once", ringwise.schedules.clocked(now()), TICK, ["once"], queue="unserved")
         until(lambda: site.schedules.get("once").last_task_id not in submitted, "the occurrence to be submitted")
         submitted.add(site.schedules.get("once").last_task_id)
+
+
+def test_one_off_schedule_runs_at_a_time_before_its_last_run(stores, tmp_path):
+    site, start = Site(tmp_path, stores.new_durable()), now()
+    site.worker(SCHEDULES=EVERY_INTERVAL)
+    for count in (1, 2, 3):
+        site.schedules.set("once", ringwise.schedules.clocked(start - count * SECOND), TICK, ["once"])
+        until(lambda: len(site.runs("once")) == count, "the occurrence to run")  # noqa: B023

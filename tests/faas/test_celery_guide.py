@@ -18,6 +18,7 @@ ADVICE = {
     "refused.eta_without_a_time_zone": "eta.astimezone()",
     "refused.rate_limit_of_an_unknown_task": "pass it to send_task()",
     "refused.task_of_an_application_with_another_name": "belongs to the application guide",
+    "refused.early_acknowledgement": "--max-attempts 1",
     "refused.memory_limit": "use worker_max_tasks_per_child",
     "refused.signal_for_received_tasks": "use task_prerun",
 }

@@ -99,6 +99,23 @@ def test_a_task_whose_files_are_discarded_fails(url, initializer, stem):
     assert [future.exception() is None for future in futures] == [False, False, False, True, True]
 
 
+def use_scratch_space():
+    import pathlib
+    import tempfile
+
+    temporary = pathlib.Path(tempfile.gettempdir())
+    found = list(temporary.iterdir())
+    (temporary / "download.csv").touch()
+    (pathlib.Path.home() / "nltk_data").mkdir()
+    (pathlib.Path.home() / "nltk_data/punkt.zip").touch()
+    return found
+
+
+def test_temporary_files_and_downloads_fail_no_task_and_reach_no_other(url):
+    with Client(url) as client:
+        assert [client.submit(by_value(use_scratch_space)).result() for _ in range(5)] == [[]] * 5
+
+
 def test_the_files_of_an_initializer_fail_no_task(url):
     with Client(url, initializer=by_value(write), initargs=["model.bin"]) as client:
         assert client.submit(os.path.exists, "model.bin").result() is True

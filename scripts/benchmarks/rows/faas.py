@@ -15,7 +15,7 @@ from support.waiting import until
 
 from benchmarks.clients import Http, run_jobs
 from benchmarks.loads import rates, throughput
-from benchmarks.ratios import MILLISECONDS, Sample
+from benchmarks.ratios import MILLISECONDS, PER_CPU_SECOND, PER_TOTAL_CPU_SECOND, Sample
 from benchmarks.servers import store
 from benchmarks.setups import Setup, Slow, Special
 from benchmarks.testbed import Server, Testbed, announced, ask
@@ -99,6 +99,13 @@ def app_tasks(bed: Testbed, server: Server) -> Sample:
     return rates(count, *run_jobs(bed, server, command, **app_variables(server)))
 
 
+def large_results(bed: Testbed, server: Server) -> Sample:
+    count = math.ceil(100 * bed.seconds)
+    command = [f"{bed.tools['Celery']}/bin/python3", HERE / "app_client.py", "large", count]
+    client_seconds, cpu_seconds = run_jobs(bed, server, command, **app_variables(server))
+    return {PER_CPU_SECOND: count / cpu_seconds, PER_TOTAL_CPU_SECOND: count / (cpu_seconds + client_seconds)}
+
+
 def payload(value: object) -> str:
     return base64.b64encode(pickle.dumps(value, protocol=2)).decode()
 
@@ -133,6 +140,7 @@ SETUPS = [
     ]),
     Setup("an application, with fsync", ["faas", "Celery"], partial(app_service, is_durable=True), tools="Redis", rows=[
         Slow("faas-app-sync", "both send tasks singly", app_tasks, "Celery"),
+        Slow("faas-app-1MB", "results of 1 MB, one at a time", large_results, "Celery"),
     ]),
     Setup("an application, in memory", ["faas", "Celery"], partial(app_service, is_durable=False), tools="Redis", rows=[
         Slow("faas-app-memory", "both send tasks singly", app_tasks, "Celery"),

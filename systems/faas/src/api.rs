@@ -361,6 +361,10 @@ impl Api {
         }
         let retry = [("Retry-After", "1")];
         let fields: &[(&str, &str)] = if matches!(status, 429 | 503) { &retry } else { &[] };
-        self.http.respond(id, web::Response { status, media: web::JSON, fields, body }, cx);
+        let media = match &body {
+            ResponseBody::Bytes(bytes) => responses::media_type(bytes),
+            ResponseBody::Blob(blob) => responses::media_type(blob),
+        };
+        self.http.respond(id, web::Response { status, media, fields, body }, cx);
     }
 }

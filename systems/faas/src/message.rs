@@ -301,13 +301,15 @@ pub struct Requester {
     pub core: u16,
     pub conn: u64,
     pub ticket: u64,
+    /// Whether the client wants a result as a bare pickle. See `responses::result`.
+    pub is_raw: bool,
 }
 
 impl Requester {
     /// Identifies a request that this core received.
     pub(crate) fn new(id: RequestId, cx: &impl Context) -> Self {
         let (conn, ticket) = id.to_bits();
-        Self { core: cx.core().0, conn, ticket }
+        Self { core: cx.core().0, conn, ticket, is_raw: false }
     }
 
     /// Returns the request's ID, which is valid only on the core that received it.
@@ -318,7 +320,12 @@ impl Requester {
 
 impl From<&ArchivedRequester> for Requester {
     fn from(it: &ArchivedRequester) -> Self {
-        Self { core: it.core.to_native(), conn: it.conn.to_native(), ticket: it.ticket.to_native() }
+        Self {
+            core: it.core.to_native(),
+            conn: it.conn.to_native(),
+            ticket: it.ticket.to_native(),
+            is_raw: it.is_raw,
+        }
     }
 }
 
@@ -393,7 +400,7 @@ impl From<&ArchivedTaskRequest> for TaskRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Response {
     pub status: u16,
-    /// JSON.
+    /// JSON, or a pickle. See `responses::media_type`.
     pub body: Vec<u8>,
 }
 

@@ -53,6 +53,7 @@ use permits::{Claim, Permits};
 use pipelines::Watches;
 use record::Record;
 use recovery::Recovery;
+use revocation::RevokedIds;
 use schedules::Schedules;
 use snapshot::Snapshot;
 use state::clock_steps::ClockSteps;
@@ -103,6 +104,7 @@ pub(crate) struct Store {
     refused: (usize, Option<Instant>),
     /// Maps each idempotency key to its task.
     idempotency_keys: Keys<Uuid>,
+    revoked_ids: RevokedIds,
     clock_steps: ClockSteps,
     reservations: Reservations,
     pub unlogged: UnloggedAttempts,
@@ -136,6 +138,7 @@ impl Store {
             worker_kinds: WorkerKinds::new(cx.shard().cores, matches!(config.workers, Workers::Local(_))),
             refused: (0, None),
             idempotency_keys: Keys::new(),
+            revoked_ids: RevokedIds::default(),
             clock_steps: ClockSteps::default(),
             reservations: Reservations::default(),
             unlogged: UnloggedAttempts::default(),

@@ -25,7 +25,7 @@ pub(crate) use results::failure;
 pub(crate) use resuming::RESUME_GRACE;
 use retention::EndedTasks;
 pub(crate) use retries::{LAST_ERROR_BYTES_MAX, given_up};
-pub(crate) use revocation::{EXPIRED, REVOKED};
+pub(crate) use revocation::{EXPIRED, REVOKED, REVOKED_IDS_MAX, REVOKED_IDS_TTL};
 pub(crate) use task::{
     Attempt, AttemptResult, Call, CallOptions, LastAttempt, LeaseHolder, LeasedTask, Outcome, Owner, Stage,
     StateName, Submission, Task, TaskOutput, TaskResult, TaskState, Times,

@@ -68,7 +68,7 @@ pub(super) struct Worker {
     service: Vec<ServiceAddress>,
     /// Run only the tasks of the `ringwise.App` in this module, without a sandbox, and with the worker's user, environment and directory.
     /// Needs --auth-file
-    #[arg(long, env = "RINGWISE_APP", value_name = "MODULE[:NAME]", conflicts_with_all = SANDBOX_OPTIONS)]
+    #[arg(short = 'A', long, env = "RINGWISE_APP", value_name = "MODULE[:NAME]", conflicts_with_all = SANDBOX_OPTIONS)]
     app: Option<String>,
     /// Also run the functions whose queue has this name. For several, repeat the option or separate them with commas
     #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME", value_parser = label)]
@@ -98,7 +98,7 @@ pub(super) struct Worker {
     #[arg(long, env = "RINGWISE_CONFIG", value_name = "FILE.toml")]
     config: Option<PathBuf>,
     /// Verbosity of the log on standard error
-    #[arg(long, env = "RINGWISE_LOG_LEVEL", default_value = "info")]
+    #[arg(short = 'l', long, env = "RINGWISE_LOG_LEVEL", default_value = "info")]
     log_level: logs::Level,
     /// Format of the log on standard error
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]

@@ -81,9 +81,6 @@ fn submission(call: Execute<'_>, kind: FunctionKind, config: &Config) -> Result<
     let usual = u32::try_from(config.limits.task_timeout.as_millis()).unwrap_or(u32::MAX);
     let timeout_ms = timeout_ms.unwrap_or(usual);
     let call = Call { function, payload: Blob::from(payload), timeout_ms, options, data, links };
-    if kind == FunctionKind::App && !call.data.is_empty() {
-        return Err(refusal(400, "the task of an application cannot have data"));
-    }
     Ok(Submission { id, call })
 }
 
@@ -146,4 +143,9 @@ pub(super) fn wait_ms(request: &Request<'_, Endpoint>, config: &Config) -> Resul
         Some(text) => validation::query_seconds(&text, "wait")?,
     };
     Ok((seconds.min(config.limits.wait_max.as_secs_f64()) * 1000.0) as u64)
+}
+
+/// Whether the client wants a result as a bare pickle.
+pub(super) fn is_raw(request: &Request<'_, Endpoint>) -> bool {
+    request.query().get("raw").is_some_and(|value| value == "true")
 }

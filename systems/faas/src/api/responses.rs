@@ -32,6 +32,9 @@ pub(super) const LISTED_INPUTS_MAX: usize = 100;
 /// In a status or a listing, a name or an error is truncated to this many characters.
 const TEXT_MAX: usize = 1000;
 
+/// The opcode PROTO, with which a pickle begins. No JSON text begins with this byte.
+const PICKLE_START: u8 = 0x80;
+
 /// The fields of a task that a status or a listing shows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TaskView<'a> {
@@ -237,13 +240,25 @@ pub(super) fn status(
     Response { status: 200, body }
 }
 
-/// `GET /result/{id}`.
+/// Returns the media type of a response's body.
+pub(super) fn media_type(body: &[u8]) -> &'static str {
+    if body.first() == Some(&PICKLE_START) { "application/octet-stream" } else { web::JSON }
+}
+
+/// `GET /result/{id}`. With `is_raw`, the body of a completed task is only its pickle, unless that refers to data. Base64 and JSON would
+/// otherwise take most of the CPU time of a large result.
 pub(super) fn result(
     compatibility: &ApiCompatibility,
     id: Uuid,
     state: TaskState<'_>,
     value: &[u8],
+    is_raw: bool,
 ) -> Response {
+    let is_whole =
+        |result: &TaskResult| result.outcome == Outcome::Completed && result.referred_data().is_empty();
+    if is_raw && value.first() == Some(&PICKLE_START) && state.result().is_some_and(is_whole) {
+        return ok(value);
+    }
     let status = if matches!(state, TaskState::Ended(_)) { 200 } else { compatibility.pending_status };
     let mut body = Vec::new();
     write_result(compatibility, id, state, value, &mut body);

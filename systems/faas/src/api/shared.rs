@@ -172,7 +172,7 @@ impl SharedApi {
             }
             Endpoint::TaskResult => {
                 let wait = Duration::from_millis(requests::wait_ms(request, &self.config)?);
-                Step::Wait(Subject::Result(task_id()?), wait)
+                Step::Wait(Subject::Result { id: task_id()?, is_raw: requests::is_raw(request) }, wait)
             }
             Endpoint::TaskOutput => {
                 let query = output::query(request, &self.config)?;
@@ -267,7 +267,9 @@ impl SharedApi {
         match pending {
             Pending::Change(change) => match change.finish(reply, config) {
                 changes::Finished::Respond(response) => response.into(),
-                changes::Finished::AwaitResult(id, wait) => Step::Wait(Subject::Result(id), wait),
+                changes::Finished::AwaitResult(id, wait) => {
+                    Step::Wait(Subject::Result { id, is_raw: false }, wait)
+                }
             },
             Pending::Schedule(transaction) => transaction.on_reply(reply, cx.wall_time().millis()),
             Pending::Status(id) => views::status(id, reply, dispatcher.missing_worker(), config).into(),

@@ -3,7 +3,7 @@
 use super::broadcast_query::Topic;
 use super::responses::{self, DISK_FULL, TaskView, refusal};
 use super::routes::Endpoint;
-use super::{Api, Reader, arguments, validation};
+use super::{Api, Reader, arguments, requests, validation};
 use crate::dispatch::Dispatcher;
 use crate::message::{Cancellation, Cx, Message, Requester, Response, TaskRequest};
 use crate::persistence::{AfterCommit, Store};
@@ -30,7 +30,8 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         let id = validation::path_id(&request.parameters.get("id"), "task_id")?;
-        let (requester, owner) = (Requester::new(request.id, cx), dispatcher.store.ownership.owner(id));
+        let requester = Requester { is_raw: requests::is_raw(request), ..Requester::new(request.id, cx) };
+        let owner = dispatcher.store.ownership.owner(id);
         if owner == cx.core() {
             self.on_task_request(requester, wanted, id, dispatcher, cx);
         } else {
@@ -192,7 +193,7 @@ impl Api {
         };
         let compatibility = &self.config.compatibility;
         let response = match store.tasks.find(id) {
-            Some((_, state)) => responses::result(compatibility, id, state, &value),
+            Some((_, state)) => responses::result(compatibility, id, state, &value, requester.is_raw),
             None => responses::unknown_task(compatibility, id),
         };
         store.tasks.set_fetched(id);

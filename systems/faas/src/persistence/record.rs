@@ -41,8 +41,10 @@ pub(crate) enum Record<'a> {
     LongDelay { id: Uuid, delay_ms: u64 },
     /// The `CallOptions` for which the preceding `Options` record has no fields.
     MoreOptions { id: Uuid, expires_ms: Option<u64>, ignores_result: bool },
-    /// A client has revoked a task that was on a worker.
+    /// A client has revoked a task that was on a worker, or was not submitted yet.
     Revoked { id: Uuid },
+    /// At time `at`, a client has revoked an ID that no task had.
+    RevokedEarly { id: Uuid, at: u64 },
     /// The error of the attempt after which a task is retried.
     LastError { id: Uuid, error: &'a str },
     /// A function's `qualified_name`. It follows the `Function` record.
@@ -172,6 +174,7 @@ impl Record<'_> {
                 put(40, &uuid(id), &[&flags, &expires_ms.unwrap_or(0).to_le_bytes()]);
             }
             Self::Revoked { id } => put(41, &uuid(id), &[]),
+            Self::RevokedEarly { id, at } => put(44, &uuid(id), &[&at.to_le_bytes()]),
             Self::LastError { id, error } => put(42, &uuid(id), &[error.as_bytes()]),
             Self::QualifiedName { id, name } => put(43, &uuid(id), &[name.as_bytes()]),
             Self::RetryLater { id, retried, not_before } => {
@@ -287,6 +290,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
             Record::MoreOptions { id, ignores_result, expires_ms: rest.flag()?.then_some(rest.u64()?) }
         }
         41 => Record::Revoked { id },
+        44 => Record::RevokedEarly { id, at: rest.u64()? },
         42 => Record::LastError { id, error: text(rest.0)? },
         43 => Record::QualifiedName { id, name: text(rest.0)? },
         _ => return Err("unknown record kind"),
@@ -326,6 +330,7 @@ mod tests {
             Record::MoreOptions { id, expires_ms: Some(0), ignores_result: false },
             Record::MoreOptions { id, expires_ms: None, ignores_result: true },
             Record::Revoked { id },
+            Record::RevokedEarly { id, at: 5 },
             Record::LastError { id, error: "OSError: busy" },
             Record::QualifiedName { id: function, name: "shop.f" },
             Record::RetryLater { id, retried: 3, not_before: 1 << 50 },

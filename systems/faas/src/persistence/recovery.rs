@@ -71,6 +71,10 @@ impl Store {
                 if is_own(id) {
                     let call = self.recovery.call(id, accepted, function, timeout_ms, payload);
                     tasks.recover_task(id, call, accepted);
+                    // A crash may have lost the `Revoked` record that follows.
+                    if self.revoked_ids.contains(id, WallTime::from_micros(accepted)) {
+                        tasks.mark_revoked(id);
+                    }
                 }
                 if !key.is_empty() && self.ownership.owner_of_key(key) == self.core {
                     self.idempotency_keys.put(key, id, WallTime::from_micros(accepted));
@@ -115,6 +119,11 @@ impl Store {
                 }
             }
             Record::Revoked { id } => _ = tasks.mark_revoked(id),
+            Record::RevokedEarly { id, at } => {
+                if is_own(id) {
+                    self.revoked_ids.add(id, WallTime::from_micros(at));
+                }
+            }
             Record::LastError { id, error } => _ = tasks.set_last_error(id, error),
             Record::QualifiedName { id, name } => {
                 if let Some(function) = self.functions.remove(id) {

@@ -3,13 +3,40 @@
 use super::record::Record;
 use super::{REFUSED_MAX, Store};
 use crate::pickle::ErrorClass;
-use crate::tasks::{Outcome, REVOKED};
+use crate::tasks::{Outcome, REVOKED, REVOKED_IDS_MAX, REVOKED_IDS_TTL};
 use crate::uuid::Uuid;
-use machine::Context;
+use machine::{Context, WallTime};
+use state::queue::Keys;
+
+/// The IDs that were revoked while no task had them.
+#[derive(Debug, Default)]
+pub(super) struct RevokedIds(Keys<u128>);
+
+impl RevokedIds {
+    pub(super) fn add(&mut self, id: Uuid, at: WallTime) {
+        self.0.forget(at, REVOKED_IDS_TTL, REVOKED_IDS_MAX - 1);
+        self.0.put(&id.0.to_le_bytes(), id.0, at);
+    }
+
+    pub(super) fn contains(&mut self, id: Uuid, now: WallTime) -> bool {
+        self.0.forget(now, REVOKED_IDS_TTL, REVOKED_IDS_MAX);
+        self.0.get(&id.0.to_le_bytes()).is_some()
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = Record<'static>> {
+        self.0.iter().map(|(at, _, id)| Record::RevokedEarly { id: Uuid(id), at: at.micros() })
+    }
+}
 
 impl Store {
-    /// Cancels a task unless a worker has it, in which case the task gets no further attempt. Returns whether it was cancelled.
+    /// Cancels a task unless a worker has it, in which case the task gets no further attempt. Returns whether it was cancelled. If there
+    /// is no such task, the revocation applies to a later submission.
     pub(crate) fn revoke(&mut self, id: Uuid, cx: &mut impl Context) -> bool {
+        if self.tasks.find(id).is_none() {
+            self.revoked_ids.add(id, cx.wall_time());
+            self.log.append(&Record::RevokedEarly { id, at: cx.wall_time().micros() }, None, cx);
+            return false;
+        }
         if !self.tasks.is_dispatched(id) {
             return self.end(id, Outcome::Cancelled, ErrorClass::Cancelled, REVOKED, cx).is_some();
         }

@@ -83,7 +83,8 @@ impl Store {
         }
     }
 
-    /// Writes the functions, the idempotency keys, the schedules and the state of the rate limits. The tasks are written later, in steps.
+    /// Writes the functions, the idempotency keys, the revoked IDs, the schedules and the state of the rate limits. The tasks are written
+    /// later, in steps.
     fn begin_snapshot(&mut self, cx: &mut impl Context) {
         self.begin_data_snapshot();
         let Self { ownership, core, functions, idempotency_keys, snapshot, .. } = self;
@@ -93,6 +94,7 @@ impl Store {
         for (at, key, id) in idempotency_keys.iter() {
             snapshot.write(&Record::Key { id, at: at.micros(), key }, cx);
         }
+        self.revoked_ids.records().for_each(|record| snapshot.write(&record, cx));
         self.schedules.records().for_each(|record| snapshot.write(&record, cx));
         self.permits.semaphores.records(cx.clocks()).for_each(|record| snapshot.write(&record, cx));
         snapshot.began_at_bytes = self.log.appended_bytes;

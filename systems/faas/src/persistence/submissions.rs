@@ -156,6 +156,9 @@ impl Store {
         let links = call.links.clone();
         self.tasks.accept(id, call, accepted);
         self.tasks.record_arrival(id, cx.now());
+        if self.revoked_ids.contains(id, cx.wall_time()) && self.tasks.mark_revoked(id) {
+            self.log.append(&Record::Revoked { id }, None, cx);
+        }
         if self.config.is_durable() {
             self.reservations.on_accepted(id, &self.tasks, &mut self.log, cx);
         }

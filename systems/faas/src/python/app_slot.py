@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
 import functools
 import os
@@ -13,7 +14,7 @@ import time
 import traceback
 from typing import Any, NamedTuple
 
-from . import app_log, app_sentry, inputs, records
+from . import app_log, app_sentry, data, inputs, records
 from .app_loader import notify
 from .app_progress import ProgressFile
 from .environment import Environment
@@ -28,6 +29,7 @@ from .slot import LATER, awaited, failure
 from .soft_limit import SoftLimit
 
 RUNS_ATTEMPTS = True  # The client of release 0.1.6 refuses a worker without this name.
+LARGE_RETRY = "a retry cannot change arguments of more than 30 MiB: leave them as they are, or submit a new task"
 
 
 class Outcome(NamedTuple):
@@ -38,26 +40,32 @@ class Outcome(NamedTuple):
 
 
 class AppSlot:
-    def __init__(self, config: dict[str, Any], app: Any, output: OutputFile) -> None:
+    def __init__(self, config: dict[str, Any], app: Any, output: OutputFile, place: str) -> None:
         self.config, self.app, self.pid = config, app, os.getpid()
         self.progress = ProgressFile(output)
+        self.writer = data.Writer(place, config["result"])
         self.names: dict[bytes, str] = {}  # The names of functions by ID. The worker sends each name only once.
         self.environment = Environment()
         self.loop: asyncio.AbstractEventLoop | None = None
 
-    def serve(self, launch: int, secret: bytes, recalls: Recalls, unlogged: list[list[str]]) -> None:
+    def serve(self, launch: int, secret: bytes, recalls: Recalls, unlogged: list[list[Any]]) -> None:
         show_name(f"slot {launch}")
         notify(self.app, "start_process")
         for hook in self.app.process_hooks:
             self.finished(hook())
-        for name, task_id, kind, message in unlogged:  # The hooks may have set up the logging.
+        for name, task_id, kind, message, retried, payload in unlogged:  # The hooks may have set up the logging.
             with app_sentry.task_scope(name, task_id):
                 app_log.report_ended_process(name, task_id, kind, message)
                 try:
-                    notify(self.app, "report_lost", name, task_id, kind, message)
+                    with contextlib.ExitStack() as contexts:
+                        for context in self.app.task_contexts:
+                            contexts.enter_context(context())
+                        notify(
+                            self.app, "report_lost", name, task_id, kind, message, retried, base64.b64decode(payload)
+                        )
                 except Exception:
                     traceback.print_exc()
-        conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        conn = self.conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         conn.settimeout(None)  # The application may have set a default timeout.
         conn.connect(self.config["socket"])
         os.register_at_fork(after_in_child=conn.close)
@@ -94,7 +102,7 @@ class AppSlot:
     def call_and_log(self, task: Task, task_id: str, name: str) -> Ended:
         ended, error, countdown, is_expected = self.call(task, task_id, name)
         if len(ended.value) > self.config["result"]:
-            message = f"the result has {len(ended.value)} bytes; {self.config['result']} are allowed, which is fixed"
+            message = f"the exception has {len(ended.value)} bytes; {self.config['result']} are allowed, which is fixed"
             ended, countdown, is_expected = failure(RESULT, message, ended.ran_ns, ValueError), None, False
         if os.getpid() == self.pid:
             self.progress.end_task()
@@ -115,8 +123,10 @@ class AppSlot:
                 args, kwargs = self.arguments(task)
                 publish = functools.partial(self.publish, task, function)
                 attempt = function._attempt(task_id, task.retried, args, kwargs, publish)
-                contexts.enter_context(attempt)
                 # The attempts of release 0.1.6 lack the attributes that this method reads with `getattr`.
+                if seconds := getattr(attempt, "own_time_limit", None):
+                    records.send_time_limit(self.conn, task, seconds)
+                contexts.enter_context(attempt)
                 if seconds := getattr(attempt, "soft_time_limit", function.soft_time_limit):
                     limit = SoftLimit(seconds, function.SoftTimeLimitExceeded)
                     contexts.enter_context(limit)
@@ -131,16 +141,48 @@ class AppSlot:
                 return Outcome(raised(error, classes_prefix(error), ran_ns), error, None, is_expected)
             countdown, payload = attempt.retry.countdown, getattr(attempt, "retry_payload", None)
             cause = (error.exc or error.__context__) if error is attempt.retry else error
-            is_changed = payload and task.payload[: len(payload)] != payload
-            prefix = retry_prefix(countdown, payload if is_changed else None)
+            if payload and self.is_unchanged(task, payload):
+                payload = None
+            if payload and len(payload) > self.config["result"]:
+                return Outcome(failure(RESULT, LARGE_RETRY, ran_ns, ValueError), cause)
+            prefix = retry_prefix(countdown, payload)
             return Outcome(raised(cause or error, prefix, ran_ns), cause, countdown, is_expected)
-        return Outcome(completed(getattr(attempt, "value", None), time.perf_counter_ns() - begun))
+        return Outcome(self.completed(getattr(attempt, "value", None), time.perf_counter_ns() - begun))
 
     def arguments(self, task: Task) -> tuple[Any, Any]:
-        if not task.inputs:
+        if not (task.inputs or task.data):
             return load_arguments(task.payload)
+        return load_arguments(task, self.load_with_files)
+
+    def load_with_files(self, task: Task) -> Any:
         folder = os.path.join(self.config["directory"], "data")
-        return load_arguments(task.payload, lambda _: inputs.Reader(task, folder).load())
+        value = inputs.Reader(task, folder).load()
+        # The payload may be a reference to a larger one. See the client's app_payload.py.
+        return inputs.Reader(task, folder, value).load() if type(value) is bytes else value
+
+    def is_unchanged(self, task: Task, payload: bytes) -> bool:
+        """Whether the payload of a retry has the arguments with which the attempt began."""
+        if len(payload) <= self.config["result"]:
+            return task.payload[: len(payload)] == payload
+        # The task's own payload only refers to such large arguments, which are data or the results of other tasks.
+        try:
+            old, new = self.arguments(task), load_arguments(payload)
+            return pickle.dumps(old, PROTOCOL) == pickle.dumps(new, PROTOCOL)
+        except Exception:
+            return False
+
+    def completed(self, value: Any, ran_ns: int) -> Ended:
+        try:
+            result = pickle.dumps(value, PROTOCOL)
+            if len(result) <= self.config["result"]:
+                return Ended(COMPLETED, 0, "", result, ran_ns)
+            del result
+            self.writer.forget_taken()
+            result, hashes = self.writer.divide(data.Pickled(value, pickle.Pickler), pickle.Pickler)
+            return Ended(COMPLETED, 0, "", result, ran_ns, b"", hashes)
+        except BaseException as error:
+            message = f"the result, of type {type(value).__name__}, cannot be pickled: {message_of(error)}"
+            return failure(RESULT, message, ran_ns, mark="unpicklable")
 
     def publish(self, task: Task, function: Any, state: str, meta: Any) -> None:
         self.progress.write(task.id, function._encode_progress(state, meta))
@@ -157,11 +199,3 @@ class AppSlot:
 
 def raised(error: BaseException, prefix: bytes, ran_ns: int) -> Ended:
     return Ended(FAILED, RAISED, message_of(error), prefix + pickled_error(error), ran_ns, traceback_of(error))
-
-
-def completed(value: Any, ran_ns: int) -> Ended:
-    try:
-        return Ended(COMPLETED, 0, "", pickle.dumps(value, PROTOCOL), ran_ns)
-    except BaseException as error:
-        message = f"the result, of type {type(value).__name__}, cannot be pickled: {message_of(error)}"
-        return failure(RESULT, message, ran_ns, mark="unpicklable")

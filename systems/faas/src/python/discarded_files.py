@@ -1,4 +1,4 @@
-"""Finds the files that a task leaves in the slot's directory, which nobody can fetch."""
+"""Finds the files that a task leaves in the slot's working directory, which nobody can fetch."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ import re
 from .data import OUT
 from .resources import Resources
 
-# Caches in the home directory, the names that `tempfile` generates, and SQLite's journals are not results.
-SCRATCH = re.compile(r"(\.|tmp[a-z0-9_]{8}|pymp-|joblib_|__pycache__|.*-(wal|shm|journal)$)")
+# The working directory is also the home directory. Hidden caches, the downloads of these libraries, the names that
+# `tempfile` generates, and SQLite's journals are not results.
+DOWNLOADS = "(gensim|seaborn)-data|(mne|nilearn|nltk|scikit_learn)_data|stanza_resources|tensorflow_datasets"
+SCRATCH = re.compile(rf"\.|({DOWNLOADS})$|tmp[a-z0-9_]{{8}}|__pycache__|.*-(wal|shm|journal)$")
 NAMES_MAX = 5  # An error lists at most this many names.
 REPORTED_MAX = 1000  # Once a process keeps more entries than this, it stops listing its directory after each task.
-ADVICE = "return their contents, write to an absolute path that the worker shares (--mount), or delete them"
+ADVICE = "return their contents, write to an absolute path that the worker shares (--mount), or use $TMPDIR"
 
 
 def has_files(path: str) -> bool:
@@ -34,7 +36,8 @@ class DiscardedFiles:
         except OSError:
             return ""
         if not resources.is_private:
-            entries -= resources.files  # Imports have created these, and later tasks still find them.
+            # Imports have created these files, and later tasks still find them.
+            entries = {name for name in entries if os.path.join(self.place, name) not in resources.files}
         scratch = set(filter(SCRATCH.match, entries))
         names = sorted(name for name in entries - scratch if has_files(os.path.join(self.place, name)))
         if resources.is_private:
@@ -42,4 +45,4 @@ class DiscardedFiles:
         if not names:
             return ""
         listed = ", ".join(map(repr, names[:NAMES_MAX])) + ", ..." * (len(names) > NAMES_MAX)
-        return f"the function left files in its temporary directory, which are discarded ({listed}): {ADVICE}"
+        return f"the function left files in its working directory, which are discarded ({listed}): {ADVICE}"

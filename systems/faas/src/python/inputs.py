@@ -18,8 +18,8 @@ KIND = "ringwise.input"
 class Reader(data.Reader):
     """Loads a task's arguments. Each input is unpickled once, however often it is used."""
 
-    def __init__(self, task: Task, folder: str) -> None:
-        super().__init__(task.payload, [os.path.join(folder, name) for name in task.data])
+    def __init__(self, task: Task, folder: str, payload: bytes | None = None) -> None:
+        super().__init__(payload or task.payload, [os.path.join(folder, name) for name in task.data])
         self.inputs, self.folder = task.inputs, folder
         self.values: dict[int, Any] = {}
 

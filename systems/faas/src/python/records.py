@@ -17,7 +17,8 @@ hashes (32 each), message, output, traceback, and finally the pickled value or e
 the slot is about to exit.
 
 A report with the outcome PRINTED may precede the final report. Its value field holds the last part of the task's
-output, and its run time field holds the offset at which that part begins.
+output, and its run time field holds the offset at which that part begins. Likewise, an application's slot may send
+a report with the outcome LIMITED, whose run time field replaces the task's timeout.
 
 A task that submits tasks connects to a second socket, on which the worker relays requests to the service.
 On that socket, the hello is followed by a task ID (16), whether the slot exits after that task (1), and the
@@ -40,7 +41,7 @@ COUNT = struct.Struct("<H")
 HELLO = struct.Struct("<Q16s")
 RELAY = struct.Struct("<16sBB")
 
-COMPLETED, FAILED, PRINTED = 0, 1, 2
+COMPLETED, FAILED, PRINTED, LIMITED = 0, 1, 2, 3
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
 HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA, HAS_ENV, HAS_INPUTS, HAS_RETRIED = 1, 2, 4, 8, 16, 32, 64
 
@@ -118,6 +119,11 @@ def read_bytes(record: memoryview, at: int) -> tuple[memoryview, int]:
 def send_output(conn: socket.socket, task: Task, position: int, output: bytes) -> None:
     head = REPORT.pack(task.id, task.attempt, PRINTED, 0, False, position, 0, 0, 0, 0)
     conn.sendall(LENGTH.pack(len(head) + len(output)) + head + output)
+
+
+def send_time_limit(conn: socket.socket, task: Task, seconds: float) -> None:
+    head = REPORT.pack(task.id, task.attempt, LIMITED, 0, False, round(seconds * 1e6), 0, 0, 0, 0)
+    conn.sendall(LENGTH.pack(len(head)) + head)
 
 
 def send_report(conn: socket.socket, task: Task, ended: Ended, flags: int, output: bytes) -> None:

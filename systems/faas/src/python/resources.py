@@ -23,6 +23,11 @@ RESERVED = 499  # The slot's own descriptors begin here.
 LASTING_MAX = 256  # A slot whose tasks leave more descriptors or threads than this is retired.
 
 
+def temporary_directory(place: str) -> str:
+    """Returns the TMPDIR of the slot whose working directory is `place`. Its name is short, because it may hold sockets."""
+    return f"{place}t"
+
+
 class Descriptor(ctypes.Structure):
     _fields_ = [("end", ctypes.c_int), ("events", ctypes.c_short), ("found", ctypes.c_short)]
 
@@ -53,12 +58,12 @@ def is_connection(end: int) -> bool:
 
 class Resources:
     def __init__(self, place: str) -> None:
-        self.place = place
+        self.places = place, temporary_directory(place)
         self.is_private = False  # Whether the process has run an initializer, and so serves only one application.
         self.threads: set[Any] = set()
         self.descriptors: set[int] = set()
         self.children: set[str] = set()
-        self.files: set[str] = set()
+        self.files: set[str] = set()  # The paths of entries of `places`.
         self.keep({"threads": set(threading.enumerate()) - {threading.main_thread()}, "descriptors": descriptors()})
         self.wait = partial(libc.waitid, os.P_ALL, 0, None, os.WEXITED | os.WNOHANG | os.WNOWAIT)
 
@@ -67,7 +72,7 @@ class Resources:
         found: dict[str, set[Any]] = {"threads": set(threading.enumerate()), "descriptors": descriptors()}
         found["children"] = children() if self.wait() >= 0 else set()
         with contextlib.suppress(OSError):
-            found["files"] = set(os.listdir(self.place))
+            found["files"] = {os.path.join(place, name) for place in self.places for name in os.listdir(place)}
         return found
 
     def keep(self, added: dict[str, set[Any]]) -> None:

@@ -39,7 +39,7 @@ from .pickling import (
 from .processes import PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, become, drop_capabilities, show_name
 from .project import PROJECT, Manifest
 from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, OUTPUT, RAISED, RESULT, Ended, Task
-from .resources import descriptors
+from .resources import descriptors, temporary_directory
 from .restrictions import call, confine, isolate, landlock_version
 from .set_up import SetUp
 from .state import FORKS, UMASK, State
@@ -183,13 +183,14 @@ class Slot:
         else:
             drop_capabilities()
         call("prctl", PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        directories = {"HOME": self.place, "TMPDIR": temporary_directory(self.place)}
         if self.open_places and (landlock_version() or not self.config["unrestricted"]):
-            confine([*self.open_places, self.place, self.data])
+            confine([*self.open_places, *directories.values(), self.data])
         elif landlock_version():
             isolate(self.config["token"])
         # The kernel clears the parent-death signal when the user changes, so set it again.
         call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
-        os.environ.update((name, self.place) for name in ("HOME", "TMPDIR") if name not in self.preloaded)
+        os.environ.update((name, path) for name, path in directories.items() if name not in self.preloaded)
         account.introduce(self.config["name"], self.place)
         self.cpu = self.config["cpu"] if "cpu" in self.restrictions else 0
         self.cpu_until = self.cpu_check_at = 0.0

@@ -33,7 +33,7 @@ from .data import OUT
 from .environment import Environment
 from .libraries import Libraries
 from .output import Output
-from .resources import CLOSED, Resources
+from .resources import CLOSED, Resources, temporary_directory
 
 SIGNALS = range(1, 65)
 TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
@@ -179,7 +179,7 @@ class State:
     """The state in which a slot begins each task."""
 
     def __init__(self, place: str, output: Output) -> None:
-        self.place, self.output = place, output
+        self.place, self.temporary, self.output = place, temporary_directory(place), output
         self.is_spoiled = False  # Whether the slot must be retired.
         tempfile.tempdir = None
         self.environment, self.libraries, self.resources = Environment(), Libraries(), Resources(place)
@@ -209,6 +209,7 @@ class State:
                     self.note(module, name)
         os.register_at_fork(before=partial(self.noted.add, "fork"))
         os.utime(place, (0, 0))
+        os.utime(self.temporary, (0, 0))
         self.stat = directory_stat() if self.saved["directory"] == place else None
 
     def read(self) -> dict[str, Any]:
@@ -256,12 +257,17 @@ class State:
             self.seeded = self.random.raw
         self.reseed_numpy()
         tempfile.tempdir = None
+        if os.stat(self.temporary).st_mtime_ns:
+            self.clear(self.temporary)
         if directory_stat() != self.stat:
-            os.chmod(self.place, 0o700)
-            empty(self.place, kept=kept, lasting=self.resources.files)
-            os.utime(self.place, (0, 0))
+            self.clear(self.place, kept)
             os.chdir(self.saved["directory"])
             self.stat = None if kept or self.saved["directory"] != self.place else directory_stat()
+
+    def clear(self, place: str, kept: Collection[str] = ()) -> None:
+        os.chmod(place, 0o700)
+        empty(place, kept=kept, lasting=self.resources.files)
+        os.utime(place, (0, 0))
 
     def is_alone(self) -> bool:
         """Whether the slot can be reused: the task left no threads, processes, open files or changed limits behind."""
@@ -338,10 +344,10 @@ def directory_stat() -> tuple[int, int, int]:
 def empty(place: str, is_whole: bool = False, kept: Collection[str] = (), lasting: Collection[str] = ()) -> None:
     """Empties a directory, without following links. With `is_whole`, removes the directory too.
 
-    The files `kept` stay at any depth, and the entries `lasting` stay at the top, with their SQLite journals.
+    The files `kept` stay at any depth, and the paths `lasting` stay at the top, with their SQLite journals.
     """
     try:
-        entries = [entry for entry in os.scandir(place) if JOURNAL.sub("", entry.name) not in lasting]
+        entries = [entry for entry in os.scandir(place) if JOURNAL.sub("", entry.path) not in lasting]
     except OSError:
         return
     for entry in entries:

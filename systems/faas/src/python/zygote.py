@@ -46,7 +46,7 @@ from .nested import RELAY
 from .pickling import message_of
 from .processes import CLONE_NEWPID, PR_SET_PDEATHSIG, describe_status, end_group
 from .project import PROJECT
-from .resources import descriptors, is_connection
+from .resources import descriptors, is_connection, temporary_directory
 from .restrictions import call
 from .sandbox import Sandbox
 from .slot import LOG, Slot
@@ -71,7 +71,7 @@ class Zygote:
         self.launches: dict[int, int] = {}  # process -> launch
         self.pids: dict[int, int] = {}  # launch -> process
         self.outputs: dict[int, OutputFile] = {}
-        self.unlogged: list[list[str]] = []  # A handler could block the zygote, or start a thread in it.
+        self.unlogged: list[list[Any]] = []  # A handler could block the zygote, or start a thread in it.
         # Raise the limit on open files, because the zygote keeps one file open for each slot.
         self.files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
         with contextlib.suppress(ValueError, OSError):
@@ -144,12 +144,18 @@ class Zygote:
             send_bytes(f"printed {launch} {file.task().hex()}", 0, printed)
         file.close()
 
-    def fork(self, launch: int, secret: bytes) -> int:
+    def directories(self, launch: int) -> tuple[str, str]:
+        """Returns a slot's working directory and its TMPDIR."""
         place = os.path.join(self.config["directory"], str(launch))
-        os.mkdir(place, 0o700)
+        return place, temporary_directory(place)
+
+    def fork(self, launch: int, secret: bytes) -> int:
+        place, _ = directories = self.directories(launch)
         user = self.config["user_base"] + launch % 65536
-        if "own-user" in self.restrictions:
-            os.chown(place, user, user)
+        for directory in directories:
+            os.mkdir(directory, 0o700)
+            if "own-user" in self.restrictions:
+                os.chown(directory, user, user)
         is_alone = "own-processes" in self.restrictions
         if is_alone:
             call("unshare", CLONE_NEWPID)
@@ -178,7 +184,7 @@ class Zygote:
             termination.protect_slot(self.termination_handler)
             if self.app:
                 os.closerange(COMMANDS, EVENTS + 1)
-                AppSlot(self.config, self.app, printed).serve(launch, secret, printed.recalls, self.unlogged)
+                AppSlot(self.config, self.app, printed, place).serve(launch, secret, printed.recalls, self.unlogged)
             Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret, printed)
         except BaseException as error:
             os.write(LOG, f"slot {launch}: {message_of(error)}\n".encode(errors="replace"))
@@ -204,7 +210,8 @@ class Zygote:
                 send_event(f"ended {launch} {describe_status(status)}")
             send_event(f"started {launch} {self.outputs[launch].recalls.started()}")
             self.send_last_output(launch)
-            empty(os.path.join(self.config["directory"], str(launch)), is_whole=True)
+            for directory in self.directories(launch):
+                empty(directory, is_whole=True)
             send_event(f"gone {launch}")
 
     def end(self) -> None:

@@ -1,7 +1,7 @@
 //! The requests about schedules, and their rules. A store reads the rows of [`Command::selection`], and applies the [`Decision`].
 
 use super::rows::{PAGE_MAX, Row, Selection, Write};
-use super::{BODY_MAX, BYTES_MAX, Fields, Record, Timing, WITHDRAWN_TTL_MS, occurrence_id, to_json};
+use super::{BODY_MAX, BYTES_MAX, Fields, Record, Times, Timing, WITHDRAWN_TTL_MS, occurrence_id, to_json};
 use crate::api::responses::{ok, refusal};
 use crate::api::validation;
 use crate::message::Response;
@@ -157,7 +157,10 @@ impl Command {
                 None => Some(Record { withdrawn_ms: old.declared.is_some().then_some(now_ms), ..old }),
             }),
             Action::Advance { at_ms, is_submitted } => old.map(|old| {
-                let is_latest = old.handled_by(now_ms).is_none() || old.last_run_ms < Some(*at_ms);
+                if times_of(&old).is_some_and(|times| times.was_moved_before(*at_ms)) {
+                    return old;
+                }
+                let is_latest = old.handled_by(now_ms) < Some(*at_ms) || old.last_run_ms < Some(*at_ms);
                 let last_run_ms = if *is_submitted && is_latest { Some(*at_ms) } else { old.last_run_ms };
                 Record { handled_ms: old.handled_by(now_ms).unwrap_or(0).max(*at_ms), last_run_ms, ..old }
             }),
@@ -183,15 +186,20 @@ impl Command {
         validation::app_function(registration.to_string().as_bytes())?;
         let call = json!({ "function_id": Uuid(0).to_string(), "payload": "", "priority": definition.priority, "expires_s": definition.expire_seconds });
         validation::execute(call.to_string().as_bytes())?;
+        if timing_of(&new) != old.and_then(timing_of)
+            && let Some(at_ms) = times_of(&new).and_then(|times| times.only_occurrence())
+        {
+            // A one-off schedule runs at any time that a client sets, unless it has just run at that time.
+            new.handled_ms = if new.last_run_ms == Some(at_ms) { at_ms } else { 0 };
+        }
         Ok(restarted(old, new, now_ms, now_ms))
     }
 
     /// Returns a schedule as clients see it.
     fn view(&self, name: &str, record: &Record, now_ms: u64) -> Fields {
         let seconds = |at_ms: u64| at_ms as f64 / 1000.0;
-        let times = timing_of(record).and_then(|timing| timing.parse().ok());
-        let next_ms =
-            times.and_then(|times| times.upcoming(record.handled_by(now_ms).unwrap_or(now_ms), now_ms));
+        let next_ms = times_of(record)
+            .and_then(|times| times.upcoming(record.handled_by(now_ms).unwrap_or(now_ms), now_ms));
         let last_id = record.last_run_ms.map(|at_ms| occurrence_id(&self.app, name, at_ms).to_string());
         let mut view =
             Fields::from_iter([("enabled".into(), true.into()), ("timezone".into(), "UTC".into())]);
@@ -220,6 +228,10 @@ fn visible(record: Option<&Record>) -> Option<&Record> {
 
 fn timing_of(record: &Record) -> Option<Timing> {
     record.definition().ok().map(|definition| definition.timing())
+}
+
+fn times_of(record: &Record) -> Option<Times> {
+    timing_of(record)?.parse().ok()
 }
 
 /// Keeps a schedule that is new, enabled again or moved from catching up on the times before `since_ms`. A one-off schedule is exempt,
@@ -308,6 +320,24 @@ mod tests {
             assert_eq!(stored.next_hour(3), Some(27.0));
         }
         assert_eq!(stored.run(3, &json!("get")).1["last_run_at"], 3.0 * 3600.0);
+    }
+
+    #[test]
+    fn one_off_schedule_runs_once_at_each_time_that_it_is_given() {
+        let mut stored = Stored::default();
+        let advance = |hour: u64| json!({ "advance": { "at_ms": hour * HOUR_MS, "is_submitted": true } });
+        for (hour, previous) in [(5, 5), (2, 5), (7, 2)] {
+            stored.run(9, &json!({ "put": { "task": "report", "one_off": true, "starts_at": hour * 3600 } }));
+            if previous != hour {
+                stored.run(9, &advance(previous));
+            }
+            assert_eq!(stored.next_hour(9), Some(hour as f64));
+            stored.run(9, &advance(hour));
+            for is_enabled in [false, true] {
+                stored.run(9, &json!({ "patch": { "enabled": is_enabled } }));
+                assert_eq!(stored.next_hour(9), None);
+            }
+        }
     }
 
     #[test]

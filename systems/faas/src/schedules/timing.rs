@@ -79,6 +79,17 @@ impl Times {
         (after_ms < next_ms && next_ms < self.expires_ms).then_some(next_ms)
     }
 
+    /// Returns the time of a one-off schedule that is enabled.
+    pub(crate) fn only_occurrence(&self) -> Option<u64> {
+        self.is_one_off.then(|| self.next_after(0)).flatten()
+    }
+
+    /// Whether the schedule was moved to a single time before `at_ms`. An occurrence at `at_ms` that was under way then does not count,
+    /// because it would mark that time as handled.
+    pub(crate) fn was_moved_before(&self, at_ms: u64) -> bool {
+        self.only_occurrence().is_some_and(|only_ms| only_ms < at_ms)
+    }
+
     /// Returns the occurrence to submit next, if all up to `handled_ms` are handled. Of those that are due, that is only the latest.
     pub(crate) fn upcoming(&self, handled_ms: u64, now_ms: u64) -> Option<u64> {
         let mut found_ms = self.next_after(handled_ms).filter(|_| now_ms < self.expires_ms)?;

@@ -3,41 +3,63 @@
 use crate::config::Limits;
 use crate::live_output::{HEAD_BYTES, WINDOW_BYTES};
 use crate::redis::Value;
-use crate::tasks::{LAST_ERROR_BYTES_MAX, RESUME_GRACE};
+use crate::tasks::{LAST_ERROR_BYTES_MAX, RESUME_GRACE, REVOKED_IDS_MAX, REVOKED_IDS_TTL};
 use crate::uuid::Uuid;
 use core::fmt::Display;
 use core::time::Duration;
 use std::io::Write as _;
 
-/// Encloses a file, so that no other file sees its local names. Lua allows only 200 local names in one scope.
+/// Encloses a file, so that later files see only the listed names of its locals. Lua allows only 200 local names in one scope.
 macro_rules! block {
     ($file:literal) => {
         concat!("do\n", include_str!($file), "end\n")
+    };
+    ($file:literal, $($names:literal),+) => {
+        concat!(
+            "do\n", include_str!($file), "exported = { ", $($names),+, " }\nend\n",
+            "local ", $($names),+, " = unpack(exported)\n",
+        )
     };
 }
 
 /// Each file can use the local functions of the files before it.
 pub(super) const SOURCE: &str = concat!(
     include_str!("lua/access.lua"),
-    include_str!("lua/functions.lua"),
+    "local exported\n",
+    block!(
+        "lua/functions.lua",
+        "FUNCTION_BYTES_MIN, function_name, function_uses, load_function, name_scope, qualifier, shed_functions"
+    ),
     include_str!("lua/data.lua"),
     include_str!("lua/tasks.lua"),
-    include_str!("lua/queue.lua"),
+    block!(
+        "lua/queue.lua",
+        "TURNS, block_lane, close_empty_lanes, close_lane, concurrency_left, dequeue, end_delays, enqueue, hold, ",
+        "is_app_label, is_leased, next_turn, open_oldest_first, parse_lane, parse_route, route_of, sweep_routes"
+    ),
     include_str!("lua/rates.lua"),
-    include_str!("lua/groups.lua"),
-    include_str!("lua/results.lua"),
+    block!("lua/groups.lua", "describe_group, join_group, leave_group"),
+    block!(
+        "lua/results.lua",
+        "OUTPUT_TTL_S, add_incident, char_boundary, count_event, delete_call, ended_bytes, error_of, finish, ",
+        "function_events, incidents, make_evictable, next_result, protect, release_call, release_result, ",
+        "result_without_value, with_output"
+    ),
     block!("lua/retention.lua"),
     block!("lua/audit.lua"),
-    include_str!("lua/inputs.lua"),
+    block!(
+        "lua/inputs.lua",
+        "LISTED_INPUTS_MAX, link_inputs, settle_dependents, settle_new_tasks, unpin, unpin_inputs"
+    ),
     block!("lua/submit.lua"),
     include_str!("lua/dispatchers.lua"),
     // Lua allocates every function in every run, so the requests of clients skip these files.
     "if operation == 'exchange' or operation == 'refuse' then\n",
     "local apply_reports, cancel_if_unwanted, unwanted_results\n",
     block!("lua/attempts.lua"),
-    include_str!("lua/claims.lua"),
+    block!("lua/claims.lua", "KIND_TTL, claim_for, find_hopeless_route, is_app, load_routes, record_kinds"),
     include_str!("lua/summary.lua"),
-    include_str!("lua/exchange.lua"),
+    block!("lua/exchange.lua"),
     "elseif operation == 'retry' then\n",
     include_str!("lua/retry.lua"),
     "elseif string.find(operation, '^schedule') then\n",
@@ -75,6 +97,8 @@ pub(super) fn limits(limits: &Limits) -> String {
         "pause": micros(limits.retries.pause),
         "pause_max": micros(limits.retries.pause_max),
         "resume_grace": micros(RESUME_GRACE),
+        "revoked_ids_ttl": micros(REVOKED_IDS_TTL),
+        "revoked_ids_max": REVOKED_IDS_MAX,
         "output_max": WINDOW_BYTES,
         "output_head": HEAD_BYTES,
         "last_error_max": LAST_ERROR_BYTES_MAX,

@@ -4,11 +4,16 @@
 use super::Tasks;
 use super::task::Task;
 use crate::uuid::Uuid;
+use core::time::Duration;
 use machine::WallTime;
 
 /// The errors of such tasks. Clients recognize these texts.
 pub(crate) const REVOKED: &str = "the task was revoked";
 pub(crate) const EXPIRED: &str = "the task has expired";
+
+/// An ID may be revoked before its task is submitted. A core, or a shared store, remembers such IDs within the same limits as Celery.
+pub(crate) const REVOKED_IDS_TTL: Duration = Duration::from_secs(3 * 3600);
+pub(crate) const REVOKED_IDS_MAX: usize = 50_000;
 
 impl Task {
     /// If the task must not start another attempt, returns the reason.

@@ -117,7 +117,7 @@ pub(crate) struct Task {
     pub not_before: u64,
     /// Until the task ends, the start of the error that has caused its latest retry.
     pub last_error: Option<Box<str>>,
-    /// Whether a client has revoked the task while it was on a worker.
+    /// Whether a client has revoked the task while it was on a worker, or before its submission.
     pub is_revoked: bool,
     pub stage: Stage,
     /// The task's sequence number in `EndedTasks`, or 0 if it has not ended.

@@ -145,6 +145,9 @@ impl Periodic {
         self.due = self.read_at;
         if self.read_at <= cx.now() {
             self.read_at = cx.now() + READ_INTERVAL;
+            if core::mem::take(&mut self.agenda.is_incomplete) {
+                self.revision = 0;
+            }
             return Some(self.command(String::new(), Action::ReadPage { after: self.revision }));
         }
         let (due_ms, name) = self.agenda.first()?.clone();

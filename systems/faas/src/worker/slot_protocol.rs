@@ -8,6 +8,7 @@ use crate::dispatch::protocol::{FailureKind, PRINTED_MAX, TEXT_MAX};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::tasks::TaskInput;
 use crate::uuid::Uuid;
+use core::time::Duration;
 use wire::Outcome;
 
 /// The size of a slot's first record, in bytes.
@@ -38,6 +39,9 @@ const RETIRES: u8 = 1;
 
 /// The value of the outcome field in a report that carries only output, from a task that has not ended yet.
 const PRINTED: u8 = 2;
+
+/// The value of the outcome field in a report that carries only a time limit. See `SlotReport::timeout`.
+const LIMITED: u8 = 3;
 
 /// A malformed record, which means that a function has written to the slot's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +75,8 @@ pub(super) struct SlotReport<'a> {
     pub attempt: u32,
     /// If set, the task has not ended, and `value` is its output from this position on.
     pub output_position: Option<u64>,
+    /// If set, the task has not ended, and its definition has this time limit, which its caller did not know.
+    pub timeout: Option<Duration>,
     /// None when the task succeeded.
     pub failure: Option<FailureKind>,
     /// The slot is exiting, because the function left it in a state that is unfit for other tasks.
@@ -183,7 +189,7 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
     let (task, attempt) = (body.uuid()?, body.u32()?);
     let outcome = body.byte()?;
     let failure = match (outcome, body.byte()?) {
-        (0 | PRINTED, _) => None,
+        (0 | PRINTED | LIMITED, _) => None,
         (1, kind) => Some(FailureKind::from_byte(kind)?),
         _ => return Err("unknown attempt outcome"),
     };
@@ -200,6 +206,7 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
         task,
         attempt,
         output_position: (outcome == PRINTED).then_some(run_us),
+        timeout: (outcome == LIMITED).then(|| Duration::from_micros(run_us)),
         failure,
         retires: flags & RETIRES != 0,
         run_us,

@@ -4,6 +4,7 @@
 
 use super::config::Config;
 use super::recall::RecallEvent;
+use super::slot::AssignedTask;
 use crate::dispatch::PAYLOAD_MAX;
 use crate::pickle::ErrorClass;
 use crate::restrictions::RESTRICTIONS;
@@ -13,6 +14,9 @@ use core::time::Duration;
 use data_encoding::HEXLOWER;
 use machine::{ChildId, Command, ConnId, Context, Instant, Limit, PipeKind};
 use serde_json::{Value, json};
+
+/// The hooks of a task that has timed out receive its arguments only if they have at most this many bytes.
+const LOGGED_PAYLOAD_MAX: usize = 1024 * 1024;
 
 /// The maximum length of an output line, in bytes. A longer line cannot be part of the protocol and is dropped.
 const LINE_MAX: usize = 16 * 1024;
@@ -197,17 +201,23 @@ impl Zygote {
         }
     }
 
-    /// Makes the next slot of an application log that a task has ended with its process. `name` is the code of the task's function.
+    /// Makes the next slot of an application log that a task has ended with its process.
     pub(super) fn log_failure(
         &self,
-        (id, name): (Uuid, &[u8]),
+        task: &AssignedTask,
         class: ErrorClass,
         message: &str,
         config: &Config,
         cx: &mut impl Context,
     ) {
         if let (Some(conn), Some(_)) = (self.input, &config.app) {
-            let failure = json!([String::from_utf8_lossy(name), id.to_string(), class.name(), message]);
+            let mut payload = Vec::new();
+            if task.payload.len() <= LOGGED_PAYLOAD_MAX {
+                base64::encode(&task.payload, &mut payload);
+            }
+            let (name, payload) = (String::from_utf8_lossy(&task.code), String::from_utf8_lossy(&payload));
+            let failure =
+                json!([name, task.id.to_string(), class.name(), message, task.retried.unwrap_or(0), payload]);
             cx.write(conn, format!("log {failure}\n").as_bytes());
         }
     }

@@ -17,3 +17,4 @@ CELERY_TASK_DEFAULT_QUEUE = "default"
 CELERY_TASK_TRACK_STARTED = True
 CELERY_WORKER_CONCURRENCY = 1
 CELERY_WORKER_MAX_TASKS_PER_CHILD = 2
+CELERY_BEAT_SCHEDULE = {"in the code": {"task": "backoffice.tasks.echo", "schedule": 3600, "args": ["hourly"]}}

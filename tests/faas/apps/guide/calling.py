@@ -9,6 +9,7 @@ from unittest import mock
 
 from celery import current_app, current_task, shared_task
 from celery.exceptions import SoftTimeLimitExceeded
+from celery.result import result_from_tuple
 from celery.utils import uuid as new_id
 
 from .app import add, app, echo, ended, get, note, notes_until, program, raised
@@ -191,7 +192,23 @@ def send_task():
 
 @program
 def send_task_keeps_the_time_limit():
-    return ended(app.send_task("discovered with a limit")).state
+    result = ended(app.send_task("discovered with a limit"))
+    return result.state, raised(get, result)
+
+
+@program
+def expires_at_once():
+    return ended(add.apply_async((1, 2), expires=0)).state
+
+
+@app.task
+def spawn():
+    return add.delay(1, 2)
+
+
+@program
+def task_returns_a_handle():
+    return get(result_from_tuple(get(spawn.delay()), app))
 
 
 @program

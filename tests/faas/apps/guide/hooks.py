@@ -1,6 +1,7 @@
 """Base classes, hooks and signals."""
 
 import os
+import time
 
 from celery import Task, signals
 from celery.exceptions import Ignore
@@ -69,6 +70,11 @@ def act(self, how):
     if how == "ignore":
         raise Ignore()
     return how
+
+
+@app.task(base=Recorded, time_limit=1)
+def overrun(order):
+    time.sleep(600)
 
 
 @app.task(base=Persistent, bind=True, greeting="hi")
@@ -258,3 +264,10 @@ def process_signal():
 def worker_signals():
     until(lambda: ["worker_ready"] in notes("worker"))
     return [event for event in notes("worker") if event[0] != "worker_process_shutdown"]
+
+
+@program
+def hooks_after_the_time_limit():
+    events = notes_until(overrun.delay("order 7").id, "task_postrun")
+    # Celery sends `task_failure` twice.
+    return sorted({event[0] for event in events}), next(event[2] for event in events if event[0] == "task_failure")

@@ -68,3 +68,8 @@ def signal_for_received_tasks():
     from celery.signals import task_received
 
     return task_received.name
+
+
+@program
+def early_acknowledgement():
+    Celery("other", set_as_current=False).conf.task_acks_late = False

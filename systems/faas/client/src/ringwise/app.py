@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
-from . import app_current, app_django_schedules, app_periodic, app_task, canvas, task_ids
+from . import app_current, app_periodic, app_task, canvas, celery_package, task_ids
 from .addresses import Service
 from .app_connections import Connections
 from .app_control import Control
@@ -27,6 +27,7 @@ from .app_worker import Worker
 from .celery_options import refuse_attribute
 from .client import URL
 from .connection import sentence
+from .data import Data, upload
 from .errors import ImproperlyConfigured, NoServiceError, NotFoundError, ServiceError, TlsError
 from .next_ids import NextIds
 from .running import current_task
@@ -153,7 +154,7 @@ class App:
 
         self.namespace = namespace or self.namespace
         self.conf._set_source(load, self.namespace)
-        app_django_schedules.share_namespace(self.namespace)
+        celery_package.connect(self)
         if force or self.finalized:
             self.conf._check_all()
 
@@ -192,6 +193,8 @@ class App:
             return
         self.conf._check_all()
         self.finalized = True
+        if self._is_celery:
+            celery_package.connect(self)
         self.on_configure.send(self)
         self.on_after_configure.send(self, source=self.conf)
         for task in self.tasks.values() if self.conf.task_annotations else ():
@@ -341,9 +344,13 @@ class App:
     def _is_eager(self) -> bool:
         return is_on(self.conf.task_always_eager, "RINGWISE_TASK_ALWAYS_EAGER")
 
-    def _submit(self, registration: str, call: dict[str, Any]) -> None:
+    def _submit(self, registration: str, call: dict[str, Any], data: Data | None = None) -> None:
         known = self._function_ids.get(registration)
         call["function_id"] = known or self._register(registration)
+        if data:
+            seconds = self._outage_timeout
+            with self._connections.borrow() as connection:
+                upload([data.sha256], {data.sha256: data}, connection, away_max=seconds, room_max=seconds)
         status, answer = self._execute(call)
         if known and b"there is no function" in answer:  # The service has evicted it. The status is configurable.
             call["function_id"] = self._register(registration)

@@ -6,13 +6,12 @@ A worker, or the eager mode, runs an attempt as follows. The block raises `Retry
         attempt.value = task(*args, **kwargs)  # A coroutine must also be awaited within the block.
 
 Workers of any later release use the attributes `value`, `retry`, `retry.exc`, `retry.countdown`, `retry_payload`,
-`soft_time_limit` and `is_expected`.
+`soft_time_limit`, `own_time_limit` and `is_expected`.
 """
 
 from __future__ import annotations
 
 import contextvars
-import faulthandler
 import logging
 import os
 import time
@@ -58,7 +57,7 @@ class Attempt:
         hard, soft = request._headers.get("timelimit", (None, None))
         self.soft_time_limit = soft or task.soft_time_limit
         # A caller without the task's definition could not give the service its time limit.
-        self._own_time_limit = request._headers.get("is_sent_by_name") and not hard and task.time_limit
+        self.own_time_limit = request._headers.get("is_sent_by_name") and not hard and task.time_limit
         self._ignores_result = request._headers.get("ignore_result", task.ignore_result)
         self._progress: tuple[str, Any] | None = None
         self._results = None if request.is_eager else task.app._django_results()
@@ -67,13 +66,12 @@ class Attempt:
         task, request = self.task, self.request
         if "periodic_task_name" in request._headers and not request.retries:  # The service has submitted it.
             confirm(announce(request))
-        self._token, self._begun = _CURRENT.set(self), time.monotonic()
-        BY_ID[request.id] = self
+        self._begin()
         try:
             if signals.task_prerun.receivers:
                 signals.task_prerun.send(task, task_id=request.id, task=task, args=request.args, kwargs=request.kwargs)
             if "is_sent_by_name" in request._headers:
-                self._apply_definition()
+                self._check_options()
             if self._results and task.track_started:
                 self._store(states.STARTED, {"pid": os.getpid(), "hostname": request.hostname})
             task.before_start(request.id, request.args, request.kwargs)
@@ -82,19 +80,19 @@ class Attempt:
             raise
 
     def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
-        if self._own_time_limit:
-            faulthandler.cancel_dump_traceback_later()
         try:
             self._conclude(error)
         except BaseException as raised:
             error = raised
             raise
         finally:
-            try:
-                self._report(error)
-            finally:
-                _CURRENT.reset(self._token)
-                BY_ID.pop(self.request.id, None)
+            self._end(error)
+
+    def report_timeout(self, error: BaseException) -> None:
+        """Runs the hooks for an attempt whose process has been killed at its time limit."""
+        self._results = None  # The task may have run again since, which `DjangoResults.store_lost` allows for.
+        self._begin()
+        self._end(error)
 
     def update_state(self, state: str, meta: Any) -> None:
         self._on_progress(state, meta)
@@ -102,15 +100,24 @@ class Attempt:
         if self._results:
             self._results.store(self.request, state, meta)
 
-    def _apply_definition(self) -> None:
+    def _begin(self) -> None:
+        self._token, self._begun = _CURRENT.set(self), time.monotonic()
+        BY_ID[self.request.id] = self
+
+    def _end(self, error: BaseException | None) -> None:
+        try:
+            self._report(error)
+        finally:
+            _CURRENT.reset(self._token)
+            BY_ID.pop(self.request.id, None)
+
+    def _check_options(self) -> None:
         lost = {"rate_limit": self.task.rate_limit, **self.task._own_options}
         if names := [name for name, value in lost.items() if value and name not in self.request.is_sent_by_name]:
             raise TypeError(
                 f"{self.task.name} has the option {names[0]}, which its caller must give to the service: pass it to "
                 "send_task(), or import the task's module in the caller"
             )
-        if self._own_time_limit:
-            faulthandler.dump_traceback_later(self._own_time_limit, exit=True, file=2)
 
     def _conclude(self, error: BaseException | None) -> None:
         """Completes the outcome of the task's function, or raises the exception that replaces it."""

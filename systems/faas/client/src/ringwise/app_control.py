@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import base64
 import datetime
-import io
 import json
-import pickle
 import re
 import time
 import urllib.parse
@@ -17,7 +15,7 @@ import uuid
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from . import inspection, task_ids
+from . import app_payload, inspection, task_ids
 from .app_connections import Connections
 from .app_settings import DEFAULT_QUEUE
 from .connection import sentence
@@ -67,25 +65,19 @@ def route_of(label: str | None) -> Route | None:
     return Route(app, task, found[5] or DEFAULT_QUEUE)
 
 
-class _Unpickler(pickle.Unpickler):
-    def persistent_load(self, reference: object) -> str:
-        """In a workflow, an argument may refer to the result of another task."""
-        return "<the result of another task>"
-
-
 def revoke(connections: Connections, seconds: float, ids: list[str], terminate: bool, signal: object) -> list[str]:
-    """Revokes tasks, with an outage timeout of `seconds`. Unless `terminate` is set, returns those that have not run."""
+    """Revokes tasks, with an outage timeout of `seconds`. Returns those that were waiting."""
     if terminate and str(getattr(signal, "name", signal)).upper().replace("SIG", "") not in _FATAL_SIGNALS:
         raise ValueError(f"revoke() always kills the task's process, and cannot send {signal}: remove signal=")
     cancelled = []
     for start in range(0, len(ids), TASKS_MAX):
         document = {"task_ids": ids[start : start + TASKS_MAX]}
-        with connections.borrow() as connection:
-            path = "/cancel" if terminate else "/revoke"
-            status, answer = connection.ask("POST", path, document, away_max=seconds, answer_min=seconds)
-        if status != 200:
-            raise ServiceError(f"the service refuses to revoke the tasks: {sentence(status, answer)}")
-        cancelled += answer.get("task_ids", [])
+        for path in ("/revoke", "/cancel") if terminate else ("/revoke",):
+            with connections.borrow() as connection:
+                status, answer = connection.ask("POST", path, document, away_max=seconds, answer_min=seconds)
+            if status != 200:
+                raise ServiceError(f"the service refuses to revoke the tasks: {sentence(status, answer)}")
+            cancelled += answer.get("task_ids", [])
     return cancelled
 
 
@@ -106,7 +98,7 @@ class Control:
     ) -> None:
         """Cancels one task or several. A running task may finish but is not retried, unless `terminate` kills it.
 
-        Tasks that have ended or do not exist are ignored.
+        A task that has ended is not affected. One that is submitted within the next three hours does not run.
         """
         given = [task_id] if isinstance(task_id, (str, uuid.UUID)) else task_id
         revoke(self._connections, self._outage_timeout, list(map(task_ids.parse, given)), terminate, signal)
@@ -260,7 +252,7 @@ class Inspect:
             return None
         if payload is None:
             return None
-        args, kwargs = _Unpickler(io.BytesIO(base64.b64decode(payload))).load()
+        args, kwargs = app_payload.outline(base64.b64decode(payload))
         is_running = "elapsed_s" in task
         return {
             "id": task["task_id"],

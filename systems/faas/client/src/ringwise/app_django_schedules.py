@@ -2,22 +2,27 @@
 
 The table stays the only copy of these schedules, and that package decides when a row is due. All workers derive the
 same task ID from a row's state, and update the row only after the submission, so an occurrence runs exactly once.
+
+Celery has also copied the schedules of the code into the table. The service runs those, so their rows only pause them.
 """
 
 from __future__ import annotations
 
 import importlib
-import importlib.util
+import json
 import logging
 import os
 import time
 import uuid
 from typing import TYPE_CHECKING, Any
 
+from .app_payload import as_json
 from .app_settings import imported
+from .errors import NotFoundError
 
 if TYPE_CHECKING:
     from .app import App
+    from .app_periodic import PeriodicTask
 
 # As with Celery's beat, a change of the table is noticed within this time.
 POLL_SECONDS_MAX = 5.0
@@ -28,30 +33,61 @@ WORKER_PIPES = 502, 504
 _LOG = "ringwise.periodic"
 
 
-def share_namespace(namespace: str | None) -> None:
-    """Lets a new `CrontabSchedule` find the setting NAMESPACE_TIMEZONE, which it looks up through Celery."""
-    if namespace and importlib.util.find_spec("django_celery_beat"):
-        importlib.import_module("celery").current_app.namespace = namespace
+class _Copies:
+    """Follows the rows that are copies of the code's schedules."""
+
+    def __init__(self, app: App) -> None:
+        self.app, self.entries = app, app.periodic_tasks
+        self.seen: dict[str, tuple[bool, object]] = {}  # The fields `enabled` and `date_changed` of each row.
+
+    def original(self, row: Any) -> PeriodicTask | None:
+        return self.entries.get(row.name) or next((each for each in self.entries.values() if _is_call(row, each)), None)
+
+    def follow(self, row: Any, entry: PeriodicTask) -> float:
+        """Pauses or resumes the schedule if the row has changed. Returns the seconds until the next check."""
+        was_enabled, changed_at = self.seen.get(row.name, (True, row.date_changed))
+        if row.enabled != was_enabled:
+            try:
+                self.app.schedules.update(entry.name, enabled=None if row.enabled else False)
+            except NotFoundError:  # The worker has yet to store the schedule.
+                return POLL_SECONDS_MIN
+        elif row.date_changed != changed_at:
+            advice = f"edit it with `faas schedules set {self.app.name} {entry.name!r}`"
+            logging.getLogger(_LOG).error("The row %r can only pause a schedule of the code: %s", row.name, advice)
+        self.seen[row.name] = row.enabled, row.date_changed
+        return POLL_SECONDS_MAX
+
+
+def _is_call(row: Any, entry: PeriodicTask) -> bool:
+    """Whether Celery has written the row for an `add_periodic_task` without a name, which it names after the call."""
+    if not row.name.startswith(f"{entry.task}("):
+        return False
+    return bool([json.loads(row.args), json.loads(row.kwargs)] == as_json([entry.args, entry.kwargs]))
 
 
 def start(app: App) -> None:
     """Forks the process that follows the table. It exits after its parent."""
     celery = importlib.import_module("celery").Celery(set_as_current=False, fixups=[])
     celery.conf.timezone = app.conf.timezone or imported("django.conf:settings").TIME_ZONE
-    celery.set_current()  # The schedules of the models ask the current application for the time.
     database, parent = importlib.import_module("django.db"), os.getpid()
     database.connections.close_all()
     if os.fork():
         return
     try:
         os.closerange(*WORKER_PIPES)
+        celery.set_current()  # The schedules of the models ask the current application for the time.
+        copies, condition = _Copies(app), imported("django.db.models:Q")
+        wanted = condition(enabled=True) | condition(task__in=[entry.task for entry in copies.entries.values()])
         while os.getppid() == parent:
             seconds = POLL_SECONDS_MAX
             try:
                 database.close_old_connections()
                 database.reset_queries()
-                for row in imported("django_celery_beat.models:PeriodicTask").objects.filter(enabled=True):
-                    seconds = min(seconds, _submit_if_due(app, celery, row))
+                for row in imported("django_celery_beat.models:PeriodicTask").objects.filter(wanted):
+                    if entry := copies.original(row):
+                        seconds = min(seconds, copies.follow(row, entry))
+                    elif row.enabled:
+                        seconds = min(seconds, _submit_if_due(app, celery, row))
             except Exception:
                 logging.getLogger(_LOG).exception("The table of django-celery-beat cannot be read")
             time.sleep(max(seconds, POLL_SECONDS_MIN))
@@ -61,8 +97,7 @@ def start(app: App) -> None:
 
 def _submit_if_due(app: App, celery: Any, row: Any) -> float:
     """Returns the seconds until the row needs another check."""
-    # The service runs the entries of `beat_schedule`, which Celery has copied into the table.
-    if row.name in app.conf.beat_schedule or row.name in app.periodic_tasks or row.task == "celery.backend_cleanup":
+    if row.task == "celery.backend_cleanup":
         return POLL_SECONDS_MAX
     try:
         state = {"pk": row.pk, "total_run_count": row.total_run_count}
@@ -70,7 +105,8 @@ def _submit_if_due(app: App, celery: Any, row: Any) -> float:
         task_id = uuid.uuid5(uuid.NAMESPACE_OID, f"{app.name} {row.name} {state} {since}")
         entry = imported("django_celery_beat.schedulers:ModelEntry")(row, app=celery)
         is_due, seconds = entry.is_due()
-        if is_due:
+        # A schedule that has moved into the service under the same name must not run twice.
+        if is_due and not app.schedules.get(row.name):
             options = {name: value for name, value in entry.options.items() if name != "periodic_task_name"}
             if row.expires:  # Unlike `expire_seconds`, this time ends the schedule, which `is_due` has checked.
                 del options["expires"]

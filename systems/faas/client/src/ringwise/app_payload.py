@@ -2,11 +2,14 @@
 
 A payload is the pair of `args` and `kwargs`. Headers travel as an attribute of `kwargs`, which a worker without
 support for them ignores.
+
+A payload that is too large for a request is uploaded as data, and the call carries a reference to it instead.
 """
 
 from __future__ import annotations
 
 import collections
+import hashlib
 import io
 import json
 import pickle
@@ -14,11 +17,18 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from .data import PERSISTENT_ID, Data
 from .errors import PicklingError
 
 PROTOCOL = 5  # The newest pickle protocol that every supported Python reads.
 INPUT = "ringwise.input"  # See inputs.py of the worker.
 
+# A pickle of the persistent ID (PERSISTENT_ID, 0), which a worker loads as the bytes of the call's data.
+_REFERENCE = b"\x80\x04V%b\nK\x00\x86Q." % PERSISTENT_ID.encode()
+# The service reads the short form of the arguments from this many bytes at the end of a payload. See arguments.rs.
+_TAIL_BYTES = 4102
+
+_LAZY_TEXT_MODULE = "django.utils.functional"
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 
 
@@ -45,22 +55,42 @@ class _InputPickler(_Pickler):
         return (INPUT, self.positions[value.task_id]) if type(value) is Input else None
 
 
+class _OutlineUnpickler(pickle.Unpickler):
+    def persistent_load(self, reference: object) -> str:
+        return "<the result of another task>"
+
+
 def dumps(
     name: str, args: Sequence[Any], kwargs: Mapping[str, Any], headers: Mapping[str, Any], inputs: Sequence[str] = ()
 ) -> bytes:
     """Returns the payload of a call of the task `name`. Each `Input` among the arguments must be listed in `inputs`."""
-    file = io.BytesIO()
-    pickler = (_InputPickler if inputs else _Pickler)(file, PROTOCOL)
-    if isinstance(pickler, _InputPickler):
-        pickler.positions = {task_id: position for position, task_id in enumerate(inputs)}
     kwargs = collections.OrderedDict(kwargs) if headers else dict(kwargs)
     if headers:
         vars(kwargs).update(headers=headers)
     try:
+        if not inputs and _LAZY_TEXT_MODULE not in sys.modules:  # A pickler object costs more than a short call.
+            return pickle.dumps((tuple(args), kwargs), PROTOCOL)
+        file = io.BytesIO()
+        pickler = (_InputPickler if inputs else _Pickler)(file, PROTOCOL)
+        if isinstance(pickler, _InputPickler):
+            pickler.positions = {task_id: position for position, task_id in enumerate(inputs)}
         pickler.dump((tuple(args), kwargs))
     except Exception as error:
         raise PicklingError(f"the arguments of {name} cannot be pickled: {error}") from error
     return file.getvalue()
+
+
+def detached(payload: bytes) -> tuple[bytes, Data]:
+    """Returns the payload that refers to a large one, and the data to upload."""
+    return _REFERENCE + payload[-_TAIL_BYTES:], Data(payload, hashlib.sha256(payload).hexdigest())
+
+
+def outline(payload: bytes) -> tuple[Sequence[Any], Mapping[str, Any]]:
+    """Returns `args` and `kwargs`, with a short text in place of whatever the payload does not contain itself."""
+    if not payload or payload.startswith(_REFERENCE):
+        return ["<large arguments>"], {}
+    args, kwargs = _OutlineUnpickler(io.BytesIO(payload)).load()
+    return args, kwargs
 
 
 def headers_of(kwargs: Mapping[str, Any]) -> dict[str, Any]:
@@ -93,5 +123,5 @@ def _json_key(key: Any) -> Any:
 
 
 def _is_lazy_text(value: object) -> bool:
-    functional = sys.modules.get("django.utils.functional")
+    functional = sys.modules.get(_LAZY_TEXT_MODULE)
     return functional is not None and issubclass(type(value), functional.Promise) and hasattr(value, "upper")

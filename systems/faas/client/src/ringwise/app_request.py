@@ -65,7 +65,12 @@ class Request:
             return _short_repr(tuple(self.args) if name == "argsrepr" else dict(self.kwargs))
         if name in STANDARD:
             return STANDARD[name]
-        raise AttributeError(f"a request has no attribute {name}: pass the value in apply_async(headers=...)")
+        if name in ("origin", "shadow"):  # These serve only Celery's logs and monitors.
+            return None
+        advice = "pass the value in apply_async(headers=...)"
+        if name in ("callbacks", "chain", "chord", "errbacks"):
+            advice = "a task does not know the later steps of its workflow, so pass it an argument instead"
+        raise AttributeError(f"a request has no attribute {name}: {advice}")
 
     def get(self, name: str, default: Any = None) -> Any:
         """Returns an attribute, or `default`."""

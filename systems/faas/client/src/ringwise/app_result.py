@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import concurrent.futures
 import math
+import pickle
 import time
 import uuid
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, cast
 
-from . import app_control, app_current, app_progress, exceptions, inspection, states, task_ids
+from . import app_control, app_current, app_progress, data, exceptions, inspection, states, task_ids
 from .celery_options import refuse_attribute
 from .connection import LOG, deadline, request_deadline, sentence
 from .errors import NotFoundError, RemoteError, ServiceError, TokenError
@@ -108,6 +109,13 @@ class TaskResult(Generic[T]):
     def __hash__(self) -> int:
         return hash(self.id)
 
+    def as_tuple(self) -> tuple[Any, ...]:
+        """Returns the handle in the form that `result_from_tuple` reads. A task of `Celery` can also return a handle."""
+        parent = self.parent.as_tuple() if isinstance(self.parent, TaskResult) else None
+        return (self.id, parent), None
+
+    __json__ = as_tuple
+
     def __reduce__(self) -> tuple[Any, ...]:
         raise TypeError("a TaskResult cannot be pickled: pass its id")
 
@@ -165,12 +173,15 @@ class TaskResult(Generic[T]):
         propagate: bool = True,
         interval: float = 0,
         disable_sync_subtasks: bool = True,
+        on_message: None = None,
     ) -> T:
         """Waits for the task, even through an outage of a minute, and returns its result or raises its exception.
 
         Without `propagate`, it returns the exception. It raises `concurrent.futures.TimeoutError` after `timeout`
-        seconds, and leaves the task alone. The last two arguments exist for Celery's programs, and have no effect.
+        seconds, and leaves the task alone. `interval` and `disable_sync_subtasks` have no effect.
         """
+        if on_message is not None:
+            raise TypeError("get() has no on_message: read the attributes state and info while the task runs")
         if self.ignored:
             return cast(T, None)
         end = self._end(timeout)
@@ -255,7 +266,7 @@ class TaskResult(Generic[T]):
 
     def _outcome(self, report: dict[str, Any]) -> Snapshot:
         if report["status"] != "FAILED":
-            return Snapshot(states.SUCCESS, "COMPLETED", loaded(report["result"], []))
+            return Snapshot(states.SUCCESS, "COMPLETED", loaded(report["result"], self._large_parts(report)))
         traceback = report.get("traceback")
         error = remote_exception(report["result"], [], report.get("error") or "", traceback or "")
         if not traceback:  # The service or the worker has ended the task.
@@ -265,6 +276,12 @@ class TaskResult(Generic[T]):
         if self._follows_group and "cause" in report:
             error = _chord_error(report["cause"], error)
         return failure(error, traceback)
+
+    def _large_parts(self, report: dict[str, Any]) -> list[bytearray]:
+        if "data" not in report:
+            return []
+        with self._connections.borrow() as connection:
+            return data.download(report["data"], connection)
 
     def _stored_by_django(self) -> Snapshot | None:
         """Returns the outcome of a task that the service no longer has, if the result backend django-db has it."""
@@ -298,7 +315,10 @@ class TaskResult(Generic[T]):
         while True:
             wait = max(0.0, min(until - time.monotonic(), WAIT_SECONDS_MAX))
             with self._connections.borrow() as connection:
-                status, report = connection.ask("GET", f"/result/{self.id}?wait={wait:.3f}", wait=wait)
+                status, answer = connection.exchange("GET", f"/result/{self.id}?wait={wait:.3f}&raw=true", wait=wait)
+                if status == 200 and answer.startswith(pickle.PROTO):
+                    return {"status": "COMPLETED", "result": answer}
+                report = connection.parsed(status, answer)
             if not isinstance(report, dict) or "status" not in report:
                 raise (NotFoundError if status == 404 else ServiceError)(sentence(status, report))
             if report["status"] in ENDED:

@@ -59,6 +59,9 @@ DEFAULTS: Mapping[str, Any] = {
     "worker_task_log_format": "[%(asctime)s: %(levelname)s/%(process)d] %(task_name)s[%(task_id)s]: %(message)s",
 }
 
+_RUNS_AGAIN = (
+    "remove it, and pass --max-attempts 1 to `faas serve` if a task must not run again after its worker is lost"
+)
 # These settings are accepted only with the given values, which describe what `faas` does.
 REFUSED: Mapping[str, tuple[tuple[object, ...], str]] = {
     "beat_scheduler": (
@@ -66,10 +69,12 @@ REFUSED: Mapping[str, tuple[tuple[object, ...], str]] = {
         "use beat_schedule, app.add_periodic_task() or app.schedules, whose schedules the service stores",
     ),
     "security_key": ((None,), "use the service's --auth-file, and TLS"),
+    "task_acks_late": ((None, True), _RUNS_AGAIN),
     "task_acks_on_failure": ((None, True), "use autoretry_for"),
     "task_acks_on_failure_or_timeout": ((None, True), "use the option retries of @app.task"),
     "task_acks_on_timeout": ((None, True), "use the option retry_on=TimeoutError of @app.task"),
     "task_inherit_parent_priority": ((None, False), "pass priority= to apply_async()"),
+    "task_reject_on_worker_lost": ((None, True), _RUNS_AGAIN),
     "worker_direct": ((None, False), "give each worker a queue of its own with -Q"),
     "worker_disable_rate_limits": ((None, False), "remove the option rate_limit from the tasks"),
     "worker_max_memory_per_child": ((None, 0), "use worker_max_tasks_per_child"),

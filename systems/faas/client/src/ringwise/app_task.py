@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from . import app_routes, task_ids
+from . import app_payload, app_routes, task_ids
 from .app_attempt import current
 from .app_eager import is_on
 from .app_request import Request, announce, confirm
@@ -28,6 +28,7 @@ from .celery_options import (
     seconds_until,
     service_options,
 )
+from .data import PAYLOAD_BYTES_MAX, Data
 from .pickling import text
 from .running import RunningTask
 
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
     from .app import App
 
 T = TypeVar("T")
+
+PRIORITY_MAX = 10
 
 
 class Call(NamedTuple):
@@ -45,9 +48,10 @@ class Call(NamedTuple):
     fields: dict[str, Any]
     result: TaskResult[Any]
     message: dict[str, Any] | None
+    data: Data | None
 
     def submit(self) -> None:
-        self.app._submit(self.registration, self.fields)
+        self.app._submit(self.registration, self.fields, self.data)
         confirm(self.message)
 
 
@@ -208,10 +212,14 @@ class Task(RunningTask, Generic[T]):
         if inputs:
             fields["inputs"] = inputs
         message = announce(request)
-        fields["payload"] = text(self._payload(request, encoded.options["serializer"], inputs))
+        payload, data = self._payload(request, encoded.options["serializer"], inputs), None
+        if len(payload) > PAYLOAD_BYTES_MAX:
+            payload, data = app_payload.detached(payload)
+            fields["data"] = [data.sha256]
+        fields["payload"] = text(payload)
         result: TaskResult[T] = TaskResult._of_call(app, chosen, is_verified=task_id is None)
         result.ignored = bool(encoded.options.get("ignore_result"))
-        return Call(app, encoded.registration, fields, result, message)
+        return Call(app, encoded.registration, fields, result, message, data)
 
     def _request(
         self, app: App, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None, periodic_name: str
@@ -245,6 +253,8 @@ class Task(RunningTask, Generic[T]):
         options.update(call_options(given))
         service = service_options(options)
         if service.priority and app._prefers_low_priorities():
+            if abs(service.priority) > PRIORITY_MAX:  # The service's error would name the negated value.
+                raise ValueError(f"priority must be at most {PRIORITY_MAX}, not {service.priority}")
             service = service._replace(priority=-service.priority)
         settings = service.settings()
         if service.queue == DEFAULT_QUEUE:  # Every worker that serves this queue also takes tasks without one.
@@ -305,7 +315,7 @@ def _expiry(options: Mapping[str, Any]) -> dict[str, float]:
     expires = options.get("expires")
     if isinstance(expires, (datetime.datetime, str)):
         return {"expires_s": max(seconds_until("expires", expires), 0)}
-    return {"expires_s": max(seconds_of(expires), 0)} if expires else {}  # As in Celery, zero is no limit.
+    return {} if expires is None else {"expires_s": max(seconds_of(expires), 0)}
 
 
 def _time_in(seconds: float) -> str:

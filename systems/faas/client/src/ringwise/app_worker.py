@@ -10,7 +10,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any
 
-from . import app_django_schedules, signals
+from . import app_django_schedules, app_payload, celery_package, signals
 from .app_request import worker_name
 from .app_routes import worker_queues
 from .app_settings import DJANGO_SCHEDULERS, django_settings
@@ -49,6 +49,8 @@ class Worker:
         """Imports the tasks, and returns the settings for the worker's `app.rs`."""
         self.app._import_tasks()
         self.app.finalize()
+        if self.app._is_celery:
+            celery_package.check_imports()
         conf = self.app.conf
         limits = {"concurrency": conf.worker_concurrency, "max_tasks_per_child": conf.worker_max_tasks_per_child}
         return {"queues": worker_queues(conf), **{name: int(value) for name, value in limits.items() if value}}
@@ -71,7 +73,7 @@ class Worker:
     def start_process(self) -> None:
         signals.worker_process_init.send(None)
 
-    def report_lost(self, name: str, task_id: str, kind: str, message: str) -> None:
+    def report_lost(self, name: str, task_id: str, kind: str, message: str, retries: int, payload: bytes) -> None:
         """Handles a task whose process has timed out or crashed. `kind` is the name of a built-in exception class."""
         error = (TimeLimitExceeded if kind == "TimeoutError" else WorkerLostError)(message)
         if results := self.app._django_results():
@@ -79,6 +81,9 @@ class Worker:
         if isinstance(error, WorkerLostError):
             unknown: dict[str, Any] = {"args": (), "kwargs": {}, "traceback": None, "einfo": None}
             signals.task_failure.send(self.app.tasks.get(name), task_id=task_id, exception=error, **unknown)
+        elif task := self.app.tasks.get(name):
+            args, kwargs = app_payload.outline(payload)
+            task._attempt(task_id, retries, args, kwargs, lambda *_: None).report_timeout(error)
 
     def end_process(self) -> None:
         signals.worker_process_shutdown.send(None, pid=os.getpid(), exitcode=0)

@@ -52,8 +52,7 @@ ATTRIBUTES = {
     "submit the other task, and return its ID": "replace add_to_chord",
     "return the IDs of the other tasks from the task": "children collect graph",
     "remove the call, because a result expires after the service's --result-ttl": "forget",
-    "use the attribute id, and AsyncResult(id)": "as_tuple",
-    "store the value in the task, or use the result backend django-db": "args kwargs date_done retries worker",
+    "store the value in the task, or use the result backend django-db": "args kwargs date_done queue retries worker",
     "use apply(), which runs the task with a request": "push_request pop_request",
 }
 
@@ -213,7 +212,8 @@ def _renamed(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def refuse_option(name: str) -> NoReturn:
-    advice = REPLACEMENTS.get(name, f"the options are {', '.join(sorted({*OWN_OPTIONS, *DEFINITION}))}")
+    known = ", ".join(sorted({*OWN_OPTIONS, *DEFINITION}))
+    advice = REPLACEMENTS.get(name, f"set it in a base class, or use one of {known}")
     raise TypeError(f"a task has no option {name}: {advice}")
 
 

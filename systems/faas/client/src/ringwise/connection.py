@@ -118,8 +118,12 @@ class Connection:
         """Sends a JSON request, and returns the status and the parsed response. `how` is passed to `exchange`."""
         body = None if document is None else json.dumps(document, separators=(",", ":")).encode()
         status, answer = self.exchange(method, path, body, **how)
+        return status, self.parsed(status, answer)
+
+    def parsed(self, status: int, answer: bytes) -> Any:
+        """Parses the body of a JSON response."""
         try:
-            return status, json.loads(answer) if answer else None
+            return json.loads(answer) if answer else None
         except ValueError:
             raise ServiceError(f"the server at {self.address.url} is not a faas service (status {status})") from None
 

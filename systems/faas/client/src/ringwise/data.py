@@ -219,10 +219,10 @@ def loads(payload: bytes, contents: list[bytearray]) -> Any:
     return pickle.loads(payload) if is_plain else _Unpickler(payload, contents).load()
 
 
-def upload(missing: Iterable[str], data: dict[str, Data], connection: Connection) -> None:
-    """Uploads the data that the service reported as missing."""
+def upload(missing: Iterable[str], data: dict[str, Data], connection: Connection, **how: Any) -> None:
+    """Uploads the data that the service lacks. `how` is passed to `Connection.exchange`."""
     for sha256 in missing:
-        status, answer = connection.exchange("PUT", f"/data/{sha256}", data[sha256].content)
+        status, answer = connection.exchange("PUT", f"/data/{sha256}", data[sha256].content, **how)
         if status not in (200, 201):
             size = len(data[sha256].content)
             raise ServiceError(f"the service refuses an argument of {size:,} bytes: {sentence(status, answer)}")

@@ -137,10 +137,10 @@ def text(content: bytes) -> str:
     return base64.b64encode(content).decode("ascii")
 
 
-def loaded(result: str, contents: list[bytearray]) -> Any:
-    """Unpickles a function's result or exception. Raises RemoteError if that fails."""
+def loaded(result: str | bytes, contents: list[bytearray]) -> Any:
+    """Unpickles a function's result or exception, which is base64 if it is a string. Raises RemoteError if that fails."""
     try:
-        return data.loads(base64.b64decode(result), contents)
+        return data.loads(base64.b64decode(result) if isinstance(result, str) else result, contents)
     except ModuleNotFoundError as error:
         raise _unloadable(f"the result cannot be loaded here, as this Python has no module {error.name}") from error
     except (Exception, SystemExit) as error:

@@ -107,7 +107,10 @@ class RunningTask(CeleryOptions):
         if attempt:
             attempt.update_state(str(state or "RUNNING"), meta)
         elif task_id:
-            raise ValueError(f"update_state() cannot change the task {task_id}, which is not running in this process")
+            raise ValueError(
+                f"update_state() cannot change the task {task_id}, which is not running in this process: "
+                "omit task_id, or keep that state in your database"
+            )
 
     def _attempt(
         self,

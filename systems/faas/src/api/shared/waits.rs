@@ -21,7 +21,7 @@ const READS_MAX: usize = 64;
 /// The event that a client waits for.
 #[derive(Debug)]
 pub(super) enum Subject {
-    Result(Uuid),
+    Result { id: Uuid, is_raw: bool },
     Output(Uuid, OutputQuery),
     Results { tasks: Vec<Uuid>, inline_max: Option<u64> },
 }
@@ -38,14 +38,14 @@ enum Progress {
 impl Subject {
     fn tasks(&self) -> &[Uuid] {
         match self {
-            Self::Result(id) | Self::Output(id, _) => core::slice::from_ref(id),
+            Self::Result { id, .. } | Self::Output(id, _) => core::slice::from_ref(id),
             Self::Results { tasks, .. } => tasks,
         }
     }
 
     fn read(&self, changed: &[Uuid]) -> Operation {
         match self {
-            Self::Result(id) => Operation::results(&[*id], true, None),
+            Self::Result { id, .. } => Operation::results(&[*id], true, None),
             Self::Output(id, query) => Operation::output(*id, query.attempt, query.offset),
             Self::Results { inline_max, .. } => Operation::results(changed, false, *inline_max),
         }
@@ -53,14 +53,14 @@ impl Subject {
 
     fn response(&self, mut reply: Reply, config: &Config) -> (Response, Progress) {
         match self {
-            Self::Result(_) => result(&StoredTask::read(&mut reply.list()), config),
+            Self::Result { is_raw, .. } => result(&StoredTask::read(&mut reply.list()), *is_raw, config),
             Self::Output(id, query) => live_output(*id, *query, &reply.into(), config),
             Self::Results { .. } => results(reply, config),
         }
     }
 }
 
-fn result(task: &StoredTask, config: &Config) -> (Response, Progress) {
+fn result(task: &StoredTask, is_raw: bool, config: &Config) -> (Response, Progress) {
     let Some(state) = task.state() else {
         return (responses::unknown_task(&config.compatibility, task.id), Progress::News);
     };
@@ -69,7 +69,7 @@ fn result(task: &StoredTask, config: &Config) -> (Response, Progress) {
         TaskState::Running => (&[], Progress::Running),
         TaskState::Queued | TaskState::Delayed | TaskState::Waiting => (&[], Progress::None),
     };
-    (responses::result(&config.compatibility, task.id, state, value), progress)
+    (responses::result(&config.compatibility, task.id, state, value, is_raw), progress)
 }
 
 fn live_output(id: Uuid, query: OutputQuery, found: &Output, config: &Config) -> (Response, Progress) {

@@ -4,6 +4,7 @@
 --   fetched   sorted set: those of them that a client has fetched, by the time of the latest fetch
 --   bulky     sorted set: those of them that refer to large data
 --   pinned_bytes, large_bytes   sorted sets: the IDs of the pinned results, and of the large results, by size
+--   revoked   sorted set: the IDs that were revoked while no task had them, by the time until which that applies
 
 -- See `LARGE_RESULT_BYTES` in persistence/data.rs.
 local LARGE_RESULT_BYTES = 1024 * 1024
@@ -236,13 +237,24 @@ function operations.results()
   return rows
 end
 
+-- Makes a revocation apply to later submissions. See tasks/revocation.rs.
+local function remember_revoked(ids)
+  totals.revoked_until = now + limits.revoked_ids_ttl
+  for _, id in ipairs(ids) do
+    write('ZADD', 'revoked', digits(totals.revoked_until), id)
+  end
+  call('ZREMRANGEBYSCORE', 'revoked', '-inf', digits(now))
+  call('ZREMRANGEBYRANK', 'revoked', '0', digits(-limits.revoked_ids_max - 1))
+  call('EXPIRE', 'revoked', digits(limits.revoked_ids_ttl / SECOND))
+end
+
 function operations.cancel()
   local ids, kind, result = split(next_text(), ID_LENGTH), next_text(), next_result()
-  local cancelled, known = {}, 0
+  local cancelled, unknown = {}, {}
   ignore_memory_limit()
   for _, id in ipairs(prefetch_tasks(ids)) do
     local task = load_task(id)
-    known = known + (task and 1 or 0)
+    unknown[#unknown + 1] = not task and id or nil
     if task and is_leased(task) and kind == 'revoke' then
       task.extra.is_revoked = true
       save_task(task)
@@ -255,5 +267,8 @@ function operations.cancel()
       remind(now)
     end
   end
-  return { known, table.concat(cancelled) }
+  if kind == 'revoke' and #unknown > 0 then
+    remember_revoked(unknown)
+  end
+  return { #ids - #unknown, table.concat(cancelled) }
 end

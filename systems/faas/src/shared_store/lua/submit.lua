@@ -110,6 +110,7 @@ local function accept(new, doomed)
       expires_at = options.expires and now + options.expires, ignores_result = options.ignores_result,
     },
   }
+  task.extra.is_revoked = new.is_revoked or nil
   tasks[task.id] = task
   set_string('call:', task.id, new.encoded)
   write('ZADD', 'scope:' .. task.scope, task.sequence, task.id)
@@ -147,7 +148,9 @@ function operations.submit()
     ignore_memory_limit()
   end
   local doomed, used = {}, {}
-  for _, new in ipairs(calls) do
+  local revoked_until = totals.revoked_until > now and get_fields('ZMSCORE', 'revoked', ids)
+  for index, new in ipairs(calls) do
+    new.is_revoked = revoked_until and tonumber(revoked_until[index] or 0) > now
     accept(new, doomed)
     used[new.function_id] = next_time()
   end

@@ -26,7 +26,7 @@ local RECORD = '<sssssddddddd'
 --
 --   priority, retries, retry_delay, not_before   the options of the call
 --   expires_at, ignores_result                   further options
---   is_revoked               whether a client has revoked the task while it was on a worker
+--   is_revoked               whether a client has revoked the task while it was on a worker, or before its submission
 --   last_error               the start of the error that has caused the latest retry
 --   prefetched               the holder, while the task is leased but has not started
 --   level                    a part of the lane of a task that release 0.1.6 or earlier has stored, see queue.lua

@@ -3,6 +3,8 @@
 //! A declared schedule is run only by the workers whose code has it, with the fields from that code. A worker that lacks it *withdraws* it,
 //! which hides it from clients. A worker that has it declares it again, so during a deployment the service lists the schedules of both the
 //! old and the new code.
+//!
+//! A worker forgets any other schedule that has no further occurrence, because it reads the schedule again if that is edited.
 
 use crate::schedules::{Action, Record, Times, WITHDRAWN_TTL_MS};
 use crate::worker::schedule::{Declared, Schedules, TaskRequest};
@@ -10,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A starting worker withdraws schedules at once. Later it waits this long, because the other workers may have the newer code.
 const WITHDRAWAL_PAUSE_MS: u64 = 60_000;
+
+/// The service lists changes but not deletions, so a worker reads a schedule that is not in its code at least this often.
+const READ_PAUSE_MAX_MS: u64 = timetable::DAY_MS;
 
 /// The initial and the maximum pause after a failed request.
 const PAUSE_MS: u64 = 50;
@@ -25,6 +30,8 @@ pub(super) struct Agenda {
     now_ms: u64,
     /// Whether the worker has read all stored schedules once.
     pub has_read_all: bool,
+    /// Whether the worker must read them all again, because it may have forgotten some while its clock was wrong.
+    pub is_incomplete: bool,
     /// A service of release 0.1.6 stores no schedules. The worker then follows those in its code from its own start on.
     is_stored: bool,
 }
@@ -60,8 +67,16 @@ impl Agenda {
         };
         let entries = code.declared.drain(..).map(entry).collect();
         let queue = BTreeSet::new();
-        let mut agenda =
-            Self { code, entries, queue, started_ms: now_ms, now_ms, has_read_all: false, is_stored: true };
+        let mut agenda = Self {
+            code,
+            entries,
+            queue,
+            started_ms: now_ms,
+            now_ms,
+            has_read_all: false,
+            is_incomplete: false,
+            is_stored: true,
+        };
         agenda.change_all(|_| {});
         agenda
     }
@@ -84,7 +99,7 @@ impl Agenda {
     /// Follows a clock that was set back. Otherwise a worker whose clock was wrong by hours would submit nothing for those hours.
     pub(super) fn set_time(&mut self, now_ms: u64) {
         if now_ms < core::mem::replace(&mut self.now_ms, now_ms) {
-            self.started_ms = self.started_ms.min(now_ms);
+            (self.started_ms, self.is_incomplete) = (self.started_ms.min(now_ms), true);
             self.change_all(|entry| {
                 (entry.handled_ms, entry.paused_until_ms) = (entry.handled_ms.min(now_ms), 0)
             });
@@ -127,12 +142,19 @@ impl Agenda {
             } else if record.withdrawn_ms.is_some() || (has_read_all && !is_listed(&entry.record)) {
                 entry.withdraw_from_ms = now_ms + WITHDRAWAL_PAUSE_MS;
             }
-            match record.handled_by(now_ms) {
+            let previous = core::mem::replace(&mut entry.record, record);
+            // An edit may have moved a one-off schedule to a time before its last run.
+            if !entry.record.edits.is_empty()
+                && (&entry.record.edits, entry.record.handled_ms) != (&previous.edits, previous.handled_ms)
+                && entry.times().is_some_and(|times| times.is_one_off)
+            {
+                entry.handled_ms = 0;
+            }
+            match entry.record.handled_by(now_ms) {
                 Some(handled_ms) => entry.handled_ms = entry.handled_ms.max(handled_ms),
                 None if entry.handled_ms == 0 => entry.handled_ms = now_ms,
                 None => {}
             }
-            entry.record = record;
         });
     }
 
@@ -152,10 +174,12 @@ impl Agenda {
         // The clock may have been set back during the submission.
         let at_ms = at_ms.min(self.now_ms);
         self.change(name, |entry| {
-            entry.handled_ms = entry.handled_ms.max(at_ms);
+            if !entry.times().is_some_and(|times| times.was_moved_before(at_ms)) {
+                entry.handled_ms = entry.handled_ms.max(at_ms);
+            }
             entry.failures = if has_failed { entry.failures.saturating_add(1) } else { 0 };
         });
-        self.entries.get(name).map_or(0, |entry| entry.failures)
+        self.entries.get(name).map_or(has_failed.into(), |entry| entry.failures)
     }
 
     /// Delays the next request for a schedule, and returns the number of consecutive failures.
@@ -181,7 +205,11 @@ impl Agenda {
         if let Some(old_ms) = core::mem::replace(&mut entry.due_ms, due_ms) {
             self.queue.remove(&(old_ms, name.to_owned()));
         }
-        self.queue.extend(due_ms.map(|due_ms| (due_ms, name.to_owned())));
+        if let Some(due_ms) = due_ms {
+            self.queue.insert((due_ms, name.to_owned()));
+        } else if self.is_stored && entry.declared.is_none() {
+            self.entries.remove(name);
+        }
     }
 
     fn change_all(&mut self, change: impl Fn(&mut Entry)) {
@@ -206,10 +234,40 @@ impl Entry {
 
     fn next_request_ms(&self, is_stored: bool, now_ms: u64) -> Option<u64> {
         if self.may_occur(is_stored) {
-            return self.times()?.upcoming(self.handled_ms, now_ms);
+            let at_ms = self.times()?.upcoming(self.handled_ms, now_ms)?;
+            return Some(if self.declared.is_some() { at_ms } else { at_ms.min(now_ms + READ_PAUSE_MAX_MS) });
         }
         // The second withdrawal deletes a schedule.
         let withdrawn_ms = self.record.withdrawn_ms.filter(|_| self.declared.is_none());
         is_stored.then(|| withdrawn_ms.map_or(0, |at_ms| at_ms + WITHDRAWN_TTL_MS).max(self.withdraw_from_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn one_off(starts_ms: u64, handled_ms: u64) -> Option<Record> {
+        let edits = json!({ "task": "report", "one_off": true, "starts_at": starts_ms / 1000 });
+        serde_json::from_value(json!({ "edits": edits, "handled_ms": handled_ms })).ok()
+    }
+
+    #[test]
+    fn worker_forgets_a_one_off_schedule_that_has_run() {
+        let mut agenda = Agenda::new(Schedules::default(), 9000);
+        agenda.on_record("once", one_off(5000, 0), false);
+        assert_eq!(agenda.first(), Some(&(5000, "once".into())));
+        agenda.on_record("once", one_off(5000, 5000), false);
+        assert!(agenda.entries.is_empty() && agenda.queue.is_empty());
+    }
+
+    #[test]
+    fn worker_finds_out_within_a_day_that_a_distant_schedule_was_deleted() {
+        let mut agenda = Agenda::new(Schedules::default(), 0);
+        agenda.on_record("once", one_off(300 * READ_PAUSE_MAX_MS, 0), false);
+        assert_eq!(agenda.first(), Some(&(READ_PAUSE_MAX_MS, "once".into())));
+        agenda.on_record("once", None, false);
+        assert!(agenda.entries.is_empty() && agenda.queue.is_empty());
     }
 }

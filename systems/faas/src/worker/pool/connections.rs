@@ -81,6 +81,14 @@ impl SlotPool {
             self.send_output(at, cx);
             return true;
         }
+        if let Some(timeout) = report.timeout {
+            // A sandboxed task must not be able to extend its own timeout.
+            let is_valid = self.config.app.is_some() && slot.sent.front_mut().is_some_and(is_match);
+            if is_valid {
+                slot.sent[0].timeout = timeout;
+            }
+            return is_valid;
+        }
         let Some(task) = slot.sent.pop_front_if(is_match) else { return false };
         slot.output = OutputStream::default();
         slot.children.clear();

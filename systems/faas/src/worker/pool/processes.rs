@@ -190,7 +190,7 @@ impl SlotPool {
             match end {
                 TaskEnd::Failed(kind, class, message) => {
                     if kind != FailureKind::Cancelled {
-                        self.zygote.log_failure((task.id, &task.code), class, &message, &self.config, cx);
+                        self.zygote.log_failure(&task, class, &message, &self.config, cx);
                     }
                     let exception = &pickle::exception(class, &message);
                     let end = AttemptEnd::Failed { kind, message: &message, exception };
@@ -203,13 +203,7 @@ impl SlotPool {
                             format!("task {} did not finish within --drain-timeout: {message}", task.id);
                         (self.config.log_line)(&line);
                     } else if reason == ReturnReason::SlotLost {
-                        self.zygote.log_failure(
-                            (task.id, &task.code),
-                            ErrorClass::Runtime,
-                            &message,
-                            &self.config,
-                            cx,
-                        );
+                        self.zygote.log_failure(&task, ErrorClass::Runtime, &message, &self.config, cx);
                     }
                     let end = AttemptEnd::Returned { reason, message: &message };
                     self.report(&task, &task.report(times, end), cx);
