@@ -32,6 +32,7 @@ const TABLE: &[Layers] = &[
             "*",
             "app",
             "sim_http",
+            "types",
             "axum",
             "runtime",
             "macro_support",

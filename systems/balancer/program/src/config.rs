@@ -5,10 +5,9 @@ use super::command_line::words;
 use super::container_cleanup::LABEL;
 use super::handling_options::{Replicas, default_buffer_memory, default_file_cache};
 use super::option_values::{KeyOption, NEVER};
-use super::options::{DEMO_REPLICAS, DriverName, HeaderOptions, Protocol, Serve};
+use super::options::{DEMO_REPLICAS, DriverName, HeaderOptions, HttpsRedirect, Protocol, Serve};
 use super::state::State;
 use super::stop_times::{QUEUE, StopTimes};
-use super::tls::HttpsRedirect;
 use super::tls::replica_address;
 use balancer::{
     AccessLogConfig, AdminConfig, Algorithm, BalancingConfig, ClientIpFrom, Config, Docker, Driver,

@@ -11,7 +11,6 @@ use super::option_values::{
 use super::route_options::RouteKeys;
 use super::rule_options::RuleOptions;
 use super::stop_times::with_drain_help;
-use super::tls::HttpsRedirect;
 use balancer::{
     AccessLogFormat, Algorithm, ClientIpFrom, HashPair, Lifecycle, LogField, Matcher, Route, Sample,
 };
@@ -445,4 +444,25 @@ pub(super) enum DriverName {
     Process,
     Docker,
     Static,
+}
+
+/// The value of `--https-redirect`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum HttpsRedirect {
+    #[value(aliases = ["true", "yes", "y", "t", "1", "308"])]
+    On,
+    #[value(aliases = ["false", "no", "n", "f", "0"])]
+    Off,
+    #[value(name = "301")]
+    MovedPermanently,
+}
+
+impl HttpsRedirect {
+    pub(super) fn status(self) -> Option<u16> {
+        match self {
+            Self::On => Some(308),
+            Self::Off => None,
+            Self::MovedPermanently => Some(301),
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! The balancer's TLS settings, for clients and for replicas.
 
 use super::acme::Plan;
-use super::options::{DriverName, Section, Serve};
+use super::options::{DriverName, HttpsRedirect, Section, Serve};
 use cli::options;
 use cli::options::values;
 use cli::security::tls_options::AcceptOptions;
@@ -19,27 +19,6 @@ const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
 const SOCKET_PATH_MAX: usize = 107;
-
-/// The value of `--https-redirect`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum HttpsRedirect {
-    #[value(aliases = ["true", "yes", "y", "t", "1", "308"])]
-    On,
-    #[value(aliases = ["false", "no", "n", "f", "0"])]
-    Off,
-    #[value(name = "301")]
-    MovedPermanently,
-}
-
-impl HttpsRedirect {
-    fn status(self) -> Option<u16> {
-        match self {
-            Self::On => Some(308),
-            Self::Off => None,
-            Self::MovedPermanently => Some(301),
-        }
-    }
-}
 
 impl Serve {
     /// Returns `--port` or its default, or `None` for `--port none`.

@@ -7,7 +7,6 @@ use super::config::SlotLimits;
 use super::function_cache::Environment;
 use super::output_stream::OutputStream;
 use super::recall::Recall;
-use super::zygote::ExitStatus;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason, Session};
 use crate::pickle::ErrorClass;
@@ -48,6 +47,15 @@ const FUNCTIONS_MAX: usize = 1024;
 /// A task that waits for other tasks keeps its process, and the worker starts an extra process so that another task can run in the
 /// meantime. The worker starts extra processes for at most this many waiting tasks.
 pub(super) const BLOCKED_MAX: usize = 256;
+
+/// How the process of a slot ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExitStatus {
+    /// The process exited with this status.
+    Exit(i32),
+    /// The process was killed by this signal.
+    Signal(i32),
+}
 
 /// A task that the service has assigned to this worker.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 
 use super::config::Config;
 use super::recall::RecallEvent;
-use super::slot::AssignedTask;
+use super::slot::{AssignedTask, ExitStatus};
 use crate::dispatch::PAYLOAD_MAX;
 use crate::pickle::ErrorClass;
 use crate::restrictions::RESTRICTIONS;
@@ -36,15 +36,6 @@ pub struct PythonInfo {
     pub restrictions: u16,
     /// Why the inactive restrictions are unavailable.
     pub remarks: Box<str>,
-}
-
-/// How the process of a slot ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExitStatus {
-    /// The process exited with this status.
-    Exit(i32),
-    /// The process was killed by this signal.
-    Signal(i32),
 }
 
 /// An event that the zygote reports. Slots are identified by their launch number, which the worker assigns to each slot process that it
