@@ -4,6 +4,7 @@ import collections
 import contextlib
 import re
 import signal
+from pathlib import Path
 
 import pytest
 import redis
@@ -38,6 +39,24 @@ def test_repeated_monitoring_commands_do_not_wake_idle_cores(server):
     # The first commands and the requests for the metrics do wake the core.
     with Wire(server.resp) as wire:
         until(lambda: idle_turns() < 20, "fewer turns than repetitions")
+
+
+def test_repeated_info_has_the_current_counters_of_the_process(server):
+    def is_resident_memory_right():
+        reported = client.info()["used_memory_rss"]
+        status = Path(f"/proc/{server.process.pid}/status").read_text()
+        return reported == pytest.approx(int(re.search(r"VmRSS:\s+(\d+)", status)[1]) * 1024, rel=0.05)
+
+    with redis.Redis(*server.resp) as client:
+        until(is_resident_memory_right, "the memory at the start")
+        client.setrange("large", 15_000_000, "x")
+        until(is_resident_memory_right, "the memory with a large value")
+        for _ in range(5):
+            before = client.info()
+            client.echo("x" * 100_000)
+            after = client.info()
+            assert after["total_net_output_bytes"] > before["total_net_output_bytes"] + 100_000
+            assert after["core0_turns"]["turns"] > before["core0_turns"]["turns"]
 
 
 def test_monitoring_shows_each_change_of_an_idle_core(server):

@@ -67,8 +67,8 @@ pub trait RuntimeRequests {
     /// Starts a request for a UDP socket. `on_udp_event` reports the result.
     fn udp_request(self, socket: UdpId, request: UdpRequest);
 
-    /// Like [`collect_metrics`](crate::Context::collect_metrics), but the result may have only core 0, so that the other cores need not
-    /// wake up.
+    /// Like [`collect_metrics`](crate::Context::collect_metrics), but the result may have only the runtime's current counters of core 0.
+    /// That is much cheaper, and the other cores need not wake up.
     fn collect_first_core_metrics(self, ticket: Ticket);
 
     /// Shuts down all cores of this node gracefully, as SIGTERM does. It has no effect during a shutdown.

@@ -375,7 +375,7 @@ impl<M: Message> RuntimeRequests for &mut CoreContext<M> {
     }
 
     fn collect_first_core_metrics(self, ticket: Ticket) {
-        self.start_collection(ticket, 1);
+        self.start_first_core_collection(ticket);
     }
 
     fn begin_shutdown(self) {

@@ -72,6 +72,12 @@ impl SlotSet {
     pub fn contains(&self, slot: Slot) -> bool {
         self.0[slot.index() / 64] >> (slot.index() % 64) & 1 == 1
     }
+
+    /// Returns the set as a bitmap. The first slot is the lowest bit of the first word.
+    #[must_use]
+    pub fn as_words(&self) -> &[u64; Slot::COUNT / 64] {
+        &self.0
+    }
 }
 
 impl FromIterator<Slot> for SlotSet {

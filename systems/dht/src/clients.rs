@@ -580,11 +580,12 @@ impl Clients {
 
     pub(crate) fn report(&self, stats: &mut CoreStats) {
         stats.connections = self.sessions.len() as u64;
-        stats.blocked = self.sessions.iter().filter(|session| session.is_waiting()).count() as u64;
         stats.blocked_with_timeout = self.sessions.deadlines.len() as u64;
-        stats.subscribers = self.sessions.iter().filter(|session| session.is_subscriber()).count() as u64;
-        stats.tracking_clients =
-            self.sessions.iter().filter(|session| session.tracking.is_on()).count() as u64;
-        stats.client_bytes = self.sessions.iter().map(|session| session.memory() as u64).sum();
+        for session in self.sessions.iter() {
+            stats.blocked += u64::from(session.is_waiting());
+            stats.subscribers += u64::from(session.is_subscriber());
+            stats.tracking_clients += u64::from(session.tracking.is_on());
+            stats.client_bytes += session.memory() as u64;
+        }
     }
 }

@@ -19,6 +19,16 @@ impl<M> CoreContext<M> {
         self.set_collection_timeout();
     }
 
+    /// Collects at least the runtime's metrics of core 0. That core reads them at once, so it delivers them within the current turn.
+    pub(crate) fn start_first_core_collection(&mut self, ticket: Ticket) {
+        if self.shard.core != CoreId(0) {
+            return self.start_collection(ticket, 1);
+        }
+        let mut metrics = Metrics::new();
+        self.write_quick_metrics(&mut metrics);
+        self.pending.push_back(PendingEvent::Metrics(ticket, vec![metrics]));
+    }
+
     pub(crate) fn send_metrics(&self, to: MetricsRecipient, metrics: Metrics) {
         let core = self.shard.core;
         match to {

@@ -3,10 +3,23 @@
 use super::Counters;
 use crate::context::CoreContext;
 use machine::Metrics;
+use std::fs::File;
+use std::io::Read;
 
 impl<M> CoreContext<M> {
     /// Writes this core's metrics. Core 0 also writes the process-wide metrics.
     pub(crate) fn write_metrics(&self, into: &mut Metrics) {
+        self.write_quick_metrics(into);
+        if self.shard.core.0 == 0
+            && let Some(bytes) = peak_resident_bytes()
+        {
+            let help = "peak resident memory of the process, in bytes";
+            into.gauge("process_resident_memory_peak_bytes", help, bytes);
+        }
+    }
+
+    /// Like [`write_metrics`](Self::write_metrics), without the peak of the memory, which takes longer to read than all other metrics.
+    pub(super) fn write_quick_metrics(&self, into: &mut Metrics) {
         let Counters { turns, completions, sleeps, idle_sleeps, idle_nanos, .. } = self.counters;
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;
         let last_sleep = self.counters.idle_since.map_or(0, |since| self.now.at.nanos_since(since));
@@ -67,21 +80,25 @@ impl<M> CoreContext<M> {
     }
 }
 
-/// Writes the process's memory usage. Reading the usage takes several microseconds, so this is done only when metrics are collected.
 fn write_memory(into: &mut Metrics) {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let bytes = |field: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
-        line.trim().trim_end_matches(" kB").parse::<i64>().ok().map(|kilobytes| kilobytes * 1024)
-    };
-    for (field, name, help) in [
-        ("VmRSS:", "process_resident_memory_bytes", "resident memory of the process, in bytes"),
-        ("VmHWM:", "process_resident_memory_peak_bytes", "peak resident memory of the process, in bytes"),
-    ] {
-        if let Some(bytes) = bytes(field) {
-            into.gauge(name, help, bytes);
-        }
+    if let Some(bytes) = resident_bytes() {
+        into.gauge("process_resident_memory_bytes", "resident memory of the process, in bytes", bytes);
     }
+}
+
+/// `INFO` of `dht` needs this value, so it is read with one call from the smallest file that has it.
+fn resident_bytes() -> Option<i64> {
+    let mut text = [0; 64];
+    let length = File::open("/proc/self/statm").ok()?.read(&mut text).ok()?;
+    let pages: i64 = str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?.parse().ok()?;
+    // SAFETY: `sysconf` takes no memory.
+    Some(pages * unsafe { libc::sysconf(libc::_SC_PAGESIZE) })
+}
+
+fn peak_resident_bytes() -> Option<i64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    line.trim().trim_end_matches(" kB").parse::<i64>().ok().map(|kilobytes| kilobytes * 1024)
 }
 
 fn write_cpu_time(into: &mut Metrics) {

@@ -298,8 +298,7 @@ impl<'a> Keyspace<'a> {
         if count == 0 {
             return;
         }
-        let is_reached = |slot: &Slot| self.visible_stores().any(|store| store.slots.contains(*slot));
-        let slots = &effect::bitmap(Slot::all().filter(is_reached));
+        let slots = &effect::bitmap(self.visible_stores().map(|store| &store.slots));
         self.journal.record_for_all(count, &Effect::Flush { database, slots });
         self.journal.counters.flushed += count as u64;
         let reached = self.stores.iter_mut().filter(|store| self.port.is_none_or(|port| port == store.id));

@@ -30,7 +30,8 @@ pub fn rule_context(grants_all_channels: bool) -> RuleContext {
 
 pub fn is_known(name: &[u8]) -> bool {
     let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
-    name.strip_prefix(b"@").is_some_and(|category| is_in(CATEGORIES, category))
+    name.strip_prefix(b"@")
+        .is_some_and(|category| CATEGORIES.iter().any(|known| known.as_bytes() == category))
         || COMMANDS.iter().any(|command| !command.has(INTERNAL) && command.name.as_bytes() == name)
         || is_in(ABSENT, name)
         || name.iter().position(|byte| *byte == b'.').is_some_and(|dot| is_in(MODULE_PREFIXES, &name[..dot]))

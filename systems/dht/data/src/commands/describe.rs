@@ -12,6 +12,7 @@ use crate::commands::table::{subcommands, top_level};
 use crate::protocol::errors::{Result, shown};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
+use smallvec::SmallVec;
 use wire::resp::Writer;
 
 /// COMMAND INFO and COMMAND DOCS ignore all names after this many, which bounds the size of the reply. The limit is higher than the number
@@ -19,8 +20,11 @@ use wire::resp::Writer;
 const NAMES_MAX: usize = 1024;
 
 /// All ACL categories, in the order in which Redis lists them.
-pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin \
-    fast slow blocking dangerous connection transaction scripting";
+#[rustfmt::skip]
+pub(super) const CATEGORIES: &[&str] = &[
+    "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo", "stream",
+    "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting",
+];
 
 /// Writes the reply to COMMAND or to one of its subcommands.
 pub(crate) fn describe(args: &Args<'_>, names: &CommandNames, into: &mut Writer<'_>) -> Result {
@@ -59,8 +63,9 @@ fn by_full_name(name: &[u8], names: &CommandNames) -> Option<&'static Command> {
     family.find(|command| rest.eq_ignore_ascii_case(&command.name.as_bytes()[parent.name.len()..]))
 }
 
-fn write_set<'a>(words: impl Iterator<Item = &'a str> + Clone, prefix: &str, into: &mut Writer<'_>) {
-    into.set(words.clone().count());
+fn write_set<'a>(words: impl Iterator<Item = &'a str>, prefix: &str, into: &mut Writer<'_>) {
+    let words: SmallVec<&str, 8> = words.collect();
+    into.set(words.len());
     let mut text = prefix.to_owned();
     for word in words {
         text.truncate(prefix.len());
@@ -148,8 +153,8 @@ fn write_search(kind: &str, keyword: Option<&str>, numbers: &[(&str, i64)], into
     }
 }
 
-pub(super) fn categories(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
-    CATEGORIES.split(' ').filter(|category| {
+pub(super) fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
+    CATEGORIES.iter().copied().filter(|category| {
         command.categories.unwrap_or_default().contains(category)
             || match *category {
                 "read" => command.has(READONLY) && command.group != "scripting",
@@ -165,9 +170,9 @@ pub(super) fn categories(command: &Command) -> impl Iterator<Item = &'static str
 
 /// Returns the reply to ACL CAT: the commands in the category `wanted`, or all categories if `wanted` is `None`.
 pub fn list_category(wanted: Option<&[u8]>) -> Result<Vec<&'static str>> {
-    let Some(wanted) = wanted else { return Ok(CATEGORIES.split(' ').collect()) };
+    let Some(wanted) = wanted else { return Ok(CATEGORIES.to_vec()) };
     let is_wanted = |category: &str| wanted.eq_ignore_ascii_case(category.as_bytes());
-    if !CATEGORIES.split(' ').any(is_wanted) {
+    if !CATEGORIES.iter().copied().any(is_wanted) {
         return Err(format!("ERR Unknown category '{}'", shown(wanted)).into());
     }
     Ok(all().filter(|command| categories(command).any(is_wanted)).map(|command| command.name).collect())

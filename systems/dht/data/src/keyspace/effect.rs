@@ -28,7 +28,7 @@ use machine::WallTime;
 use scripting::Library;
 use sets::SetEffect;
 use sorted_sets::SortedSetEffect;
-use state::Slot;
+use state::{Slot, SlotSet};
 use streams::StreamEffect;
 
 /// The size in bytes of a bitmap with one bit for each slot.
@@ -361,10 +361,13 @@ pub fn write_library(library: &Library, into: &mut Vec<u8>) {
     Effect::AddLibrary(&libraries::encode(library)).write(into);
 }
 
-pub(crate) fn bitmap(slots: impl IntoIterator<Item = Slot>) -> [u8; BITMAP_BYTES] {
+/// Returns the union of the sets, as [`Effect::Flush`] stores it.
+pub(crate) fn bitmap<'s>(sets: impl IntoIterator<Item = &'s SlotSet>) -> [u8; BITMAP_BYTES] {
     let mut bits = [0; BITMAP_BYTES];
-    for slot in slots {
-        bits[slot.index() / 8] |= 1 << (slot.index() % 8);
+    for set in sets {
+        for (bytes, word) in bits.as_chunks_mut::<8>().0.iter_mut().zip(set.as_words()) {
+            *bytes = (u64::from_le_bytes(*bytes) | word).to_le_bytes();
+        }
     }
     bits
 }
@@ -381,7 +384,7 @@ mod tests {
     #[test]
     fn every_effect_is_read_as_written_and_a_truncated_one_is_invalid() {
         let expiry = Some(WallTime::from_micros(u64::MAX - 1));
-        let slots = bitmap([0, 9, 16_383].into_iter().filter_map(Slot::new));
+        let slots = bitmap(&[SlotSet::from_ranges([0..=0, 16_383..=16_383]), SlotSet::from_ranges([9..=9])]);
         assert!(slots_of(&slots).map(Slot::number).eq([0, 9, 16_383]));
         let moved = Move { from_database: 1, to_database: 2, keeps_source: false, from: b"old", to: b"new" };
         let position = Default::default();
