@@ -1,6 +1,7 @@
 //! Checks whether a history is linearizable: each key has one value at a time, and each operation takes effect at one
 //! instant between its call and its return (Herlihy and Wing 1990). Because every write has a unique value, the check
-//! needs only sorting; see Gibbons and Korach, *Testing shared memories* (1997).
+//! needs only sorting; see Gibbons and Korach, *Testing shared memories* (1997). The library's `History` accepts any model, but its
+//! search is exponential in the number of overlapping writes, of which a load has dozens.
 //!
 //! The operations of a value are its write and the reads that returned it. Each value has a *zone*, which is the time interval between the
 //! earliest return and the latest call of its operations. There are two kinds of zone.

@@ -1,13 +1,13 @@
 //! Counts the events delivered and the faults injected in a run. A test can pass without reaching the case that it was
 //! written for, so tests assert that the relevant counts are not zero.
 
-use core::fmt;
-use std::collections::BTreeMap;
+use core::{fmt, ptr};
 
 /// Event and fault counts, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    by_name: BTreeMap<&'static str, u64>,
+    /// Sorted by name.
+    by_name: Vec<(&'static str, u64)>,
 }
 
 impl Counts {
@@ -20,13 +20,13 @@ impl Counts {
     /// Returns the count for `name`, or 0 if it never occurred.
     #[must_use]
     pub fn of(&self, name: &str) -> u64 {
-        self.by_name.get(name).copied().unwrap_or(0)
+        self.by_name.iter().find(|(known, _)| *known == name).map_or(0, |(_, count)| *count)
     }
 
     /// Adds another run's counts.
     pub fn add(&mut self, other: &Counts) {
         for (name, count) in &other.by_name {
-            *self.by_name.entry(name).or_default() += count;
+            *self.entry(name) += count;
         }
     }
 
@@ -49,7 +49,16 @@ impl Counts {
     }
 
     pub(crate) fn count_many(&mut self, name: &'static str, count: usize) {
-        *self.by_name.entry(name).or_default() += count as u64;
+        *self.entry(name) += count as u64;
+    }
+
+    /// Every step is counted, so this first compares the addresses of the names, which is much faster than comparing their text.
+    fn entry(&mut self, name: &'static str) -> &mut u64 {
+        let index = self.by_name.iter().position(|(known, _)| ptr::eq(*known, name)).unwrap_or_else(|| {
+            let found = self.by_name.binary_search_by_key(&name, |(known, _)| known);
+            found.inspect_err(|index| self.by_name.insert(*index, (name, 0))).unwrap_or_else(|index| index)
+        });
+        &mut self.by_name[index].1
     }
 }
 

@@ -63,8 +63,10 @@ pub use simulation::{DiskImage, Listener, Simulation};
 /// The parts of the sandbox that the library uses.
 #[doc(hidden)]
 pub mod host {
+    pub use crate::runs::recording_panics;
+    pub use crate::sandbox::guest::{can_host_guest, next_wait, seed_tokio};
     pub use crate::sandbox::{
-        adopt_library, after_blocking, blocked_time, capture_log, fault_point, link, outside, sometimes,
-        timer_lead, unwatched,
+        adopt_library, after_blocking, blame, blocked_time, capture_log, fault_point, link, outside,
+        sometimes, timer_lead, unwatched,
     };
 }

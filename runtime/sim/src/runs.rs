@@ -5,6 +5,8 @@ mod explain;
 mod search;
 mod shrink;
 
+pub use attempt::recording_panics;
+
 use crate::sandbox::watchdog::Watchdog;
 use crate::sandbox::{link, on_bare_thread};
 use crate::seeds::test_name;

@@ -2,6 +2,7 @@
 //! and random numbers are those of the simulation. An *escape*, which is a write to a real file or the use of a real socket, thread or
 //! process, is refused and fails the test. So does an exit of the process.
 
+pub(crate) mod guest;
 mod intercept;
 mod logs;
 pub(crate) mod watchdog;
@@ -15,7 +16,7 @@ use crate::faults::Ledger;
 use crate::trace::NoteKind;
 use core::cell::{Cell, RefCell};
 use core::time::Duration;
-use intercept::HashKeys;
+use intercept::generators::{HashKeys, TokioState};
 use logs::capture_output;
 use machine::{Instant, Now, Rng, Seed};
 use std::backtrace::Backtrace;
@@ -63,11 +64,13 @@ pub(crate) enum Output {
 
 /// The surroundings of one run.
 pub(crate) struct Sandbox {
-    seed: u64,
+    seed: Seed,
     allows_escapes: bool,
     output: Output,
     pulse: Arc<Pulse>,
     hash_keys: Option<HashKeys>,
+    tokio_state: Cell<Option<TokioState>>,
+    waits: guest::Waits,
     /// The reading of the real monotonic clock that corresponds to zero on a node's clock.
     origin: Cell<Duration>,
     visits: Cell<u64>,
@@ -77,6 +80,7 @@ pub(crate) struct Sandbox {
     escape: RefCell<Option<String>>,
     notes: RefCell<Vec<(NoteKind, String)>>,
     deferred: Cell<Deferred>,
+    pub(crate) blamed: Cell<Option<Instant>>,
     /// Whether the condition of each call of `sometimes` has held.
     reached: RefCell<BTreeMap<&'static str, bool>>,
 }
@@ -111,11 +115,13 @@ impl Sandbox {
         ledger: Rc<RefCell<Ledger>>,
     ) -> Rc<Self> {
         Rc::new(Self {
-            seed,
+            seed: Seed::new(seed).derive("visits", 0),
             allows_escapes,
             output,
             pulse,
             hash_keys: HashKeys::find(),
+            tokio_state: Cell::default(),
+            waits: guest::Waits::default(),
             origin: Cell::default(),
             visits: Cell::new(0),
             node_name: RefCell::default(),
@@ -123,6 +129,7 @@ impl Sandbox {
             escape: RefCell::default(),
             notes: RefCell::default(),
             deferred: Cell::default(),
+            blamed: Cell::default(),
             reached: RefCell::default(),
         })
     }
@@ -146,9 +153,10 @@ impl Sandbox {
     /// Runs code of a node. Returns its result, and the time for which it has blocked its thread.
     pub(crate) fn enter<R>(&self, now: Now, code: impl FnOnce() -> R) -> (R, Duration) {
         self.visits.update(|count| count + 1);
-        let entropy = Seed::new(self.seed).derive("visit", self.visits.get());
+        // Each byte of a name would cost time in every visit.
+        let entropy = self.seed.derive("", self.visits.get());
         if let Some(keys) = &self.hash_keys {
-            let mut rng = entropy.stream("keys");
+            let mut rng = entropy.stream("");
             keys.set([rng.next_u64(), rng.next_u64()]);
         }
         let origin = self.origin.get();
@@ -282,9 +290,9 @@ fn adopt(origin: std::time::Instant, draw_from_tokio: fn()) {
     visit.origin = origin.duration_since(std::time::Instant::now());
     sandbox.origin.set(visit.origin);
     let mut rng = visit.next_entropy();
-    VISIT.set(None);
-    intercept::seed_tokio(draw_from_tokio, [rng.next_u64() as u32, rng.next_u64() as u32 | 1]);
     VISIT.set(Some(visit));
+    sandbox.tokio_state.update(|state| state.or_else(|| outside(|| TokioState::find(draw_from_tokio))));
+    guest::seed_tokio();
     if let Some(keys) = &sandbox.hash_keys {
         keys.set([rng.next_u64(), rng.next_u64()]);
     }
@@ -299,6 +307,13 @@ pub fn fault_point(name: &'static str) -> bool {
         sandbox.notes.borrow_mut().push((NoteKind::Fault, format!("the fault point `{name}`")));
     }
     is_injected
+}
+
+/// Makes the report of a failure show the steps before this time, instead of the last ones. The time is that of the first node.
+pub fn blame(at: Instant) {
+    if let Some(sandbox) = current() {
+        sandbox.blamed.set(Some(at));
+    }
 }
 
 /// Records a condition that must hold in some seed.

@@ -72,6 +72,8 @@ pub(crate) enum NoteKind {
     Change,
     Loss,
     Log,
+    /// A node sends bytes, or a request to its disk begins or ends.
+    Action,
 }
 
 /// An explanation between two steps, which the hash does not cover.
@@ -99,6 +101,8 @@ pub(crate) struct Trace {
     notes: VecDeque<Note>,
     /// Whether the log is printed at once.
     shows_log: bool,
+    /// The time of a wrong result that the test has noticed only later.
+    pub(crate) blamed: Option<Instant>,
 }
 
 impl Trace {

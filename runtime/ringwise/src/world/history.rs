@@ -124,9 +124,12 @@ impl<Op: Debug + PartialEq, Out: Debug + PartialEq> History<Op, Out> {
                 let began =
                     events[..violation.position].iter().filter(|event| matches!(event, Event::Begins(_)));
                 let lines = Vec::from_iter(began.map(|event| format!("\n  {}", operations[event.index()])));
+                let wrong = &operations[events[violation.position].index()];
+                if let Outcome::Acknowledged(_, at) = wrong.outcome {
+                    sim::host::blame(at);
+                }
                 panic!(
-                    "the history is not linearizable: no order explains\n  {}\nBefore it, the model was in one of the states {:?}. The latest operations were:{}",
-                    operations[events[violation.position].index()],
+                    "the history is not linearizable: no order explains\n  {wrong}\nBefore it, the model was in one of the states {:?}. The latest operations were:{}",
                     violation.states,
                     lines[lines.len().saturating_sub(OPERATIONS_SHOWN)..].concat(),
                 );

@@ -20,6 +20,7 @@ pub(super) type Runner<'a> = dyn FnMut(Attempt) -> Outcome + 'a;
 thread_local! {
     /// Whether this thread repeats a run, whose panic has been printed already.
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
+    static RECORDS_PANICS: Cell<bool> = const { Cell::new(false) };
     static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
@@ -36,6 +37,8 @@ pub(super) struct Attempt {
 pub(super) struct Outcome {
     pub(super) failure: Option<Failure>,
     pub(super) trace: Trace,
+    /// Lists the tasks at the time of the failure, if the run will be explained.
+    pub(super) unfinished: String,
     pub(super) node_names: Vec<String>,
     pub(super) faults: Vec<FaultId>,
     pub(super) reached: BTreeMap<&'static str, bool>,
@@ -89,7 +92,13 @@ impl Attempt {
         let escape = sandbox.as_ref().and_then(|sandbox| sandbox.take_escape());
         let payload = escape.map(|text| Box::new(text) as Box<dyn Any + Send>).or(result.err());
         simulation.collect_notes();
+        simulation.trace.blamed = sandbox.as_ref().and_then(|sandbox| sandbox.blamed.get());
         let outcome = Outcome {
+            unfinished: if keeps_steps && payload.is_some() {
+                simulation.unfinished_work()
+            } else {
+                String::new()
+            },
             failure: payload.map(|payload| Failure::new(payload, LAST_PANIC.take())),
             trace: core::mem::take(&mut simulation.trace),
             node_names: simulation.node_names().into_iter().map(String::from).collect(),
@@ -132,12 +141,24 @@ impl Failure {
     }
 }
 
+/// Calls `code`, whose panics fail the test even if it catches them, as tokio does for its tasks.
+pub fn recording_panics<R>(code: impl FnOnce() -> R) -> R {
+    install_panic_hook();
+    RECORDS_PANICS.set(true);
+    let result = catch_unwind(AssertUnwindSafe(code));
+    RECORDS_PANICS.set(false);
+    result.unwrap_or_else(|payload| panic::resume_unwind(payload))
+}
+
 /// Makes the panics of repeated runs print nothing. All other panics reach the previous hook.
 pub(super) fn install_panic_hook() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
         let previous = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
+            if RECORDS_PANICS.get() {
+                machine::record_caught_panic(panic.payload());
+            }
             if IS_QUIET.get() {
                 LAST_PANIC.set(panic.location().map(ToString::to_string))
             } else {

@@ -60,9 +60,13 @@ fn story(seed: u64, outcome: &Outcome) -> String {
         Ok(path) => format!("The timeline of the run is in {}", path.display()),
         Err(error) => format!("The timeline of the run cannot be written: {error}"),
     };
+    let unfinished = match outcome.unfinished.trim_end() {
+        tasks if message.contains(tasks) => String::new(),
+        tasks => format!("These tasks had not ended:\n{tasks}\n"),
+    };
     let (steps, hash) = (trace.steps, trace.hash);
     format!(
-        "seed {seed}, {steps} steps, trace {hash:016x}; the faults, the log and the last steps:\n{}The failure: {message}\n{page}\n",
+        "seed {seed}, {steps} steps, trace {hash:016x}; the faults, the log, and the last messages and steps:\n{}{unfinished}The failure: {message}\n{page}\n",
         trace.story(&names)
     )
 }

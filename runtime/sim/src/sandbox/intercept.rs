@@ -1,11 +1,16 @@
-//! Replaces functions of the C library in test programs, and seeds the generators that `std` and tokio keep for each thread. This is the
-//! crate's only unsafe code. Each replacement asks the [sandbox](super), and calls the original unless a node's code runs on this thread.
+//! Replaces functions of the C library in test programs. This module and its submodule have the crate's only unsafe code. Each
+//! replacement asks the [sandbox](super), and calls the original unless a node's code runs on this thread.
 //!
 //! A function that is exported with `#[no_mangle]` would be linked into every program that depends on this crate. The symbols are
 //! therefore defined by assembly within the generic function [`link`], which is compiled only into a program that runs a seeded test.
 //!
+//! A sanitizer defines some of these functions too, and the linker prefers those. Each of them jumps to the weak symbol
+//! `__interceptor_NAME`, so `link` also overrides that symbol. The original is then the sanitizer's `___interceptor_NAME`.
+//!
 //! An allocator may call these functions, so they must not allocate unless they report something.
 #![allow(unsafe_code)]
+
+pub(super) mod generators;
 
 use super::{Clock, visit};
 use core::ffi::{CStr, c_char, c_int, c_long, c_uint, c_void};
@@ -37,7 +42,10 @@ macro_rules! jump {
 macro_rules! replace {
     ($(fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty = $replacement:expr;)*) => {
         $(unsafe extern "C" fn $name($($argument: $kind),*) -> $result {
-            static ORIGINAL: AtomicPtr<c_void> = AtomicPtr::new(ptr::null_mut());
+            unsafe extern "C" {
+                #[link_name = concat!("ringwise_original_", stringify!($name))]
+                static ORIGINAL: AtomicPtr<c_void>;
+            }
             // SAFETY: The caller keeps the contract of the C function, so its pointers are valid. The original has this signature. On the
             // supported processors, integer arguments are passed alike to variadic and other functions.
             unsafe {
@@ -48,8 +56,17 @@ macro_rules! replace {
             }
         })*
 
+        // Each variable caches the address of an original. It is null at first, unless the program has a sanitizer.
+        core::arch::global_asm!($(
+            concat!(".pushsection .data.ringwise_original_", stringify!($name), ", \"aw\", %progbits"),
+            ".balign 8",
+            concat!(".weak ringwise_original_", stringify!($name), ", ___interceptor_", stringify!($name)),
+            concat!("ringwise_original_", stringify!($name), ": .quad ___interceptor_", stringify!($name)),
+            ".popsection",
+        )*);
+
         /// Links the replacements into the calling program. Call it only from generic functions, or the library would contain them.
-        #[allow(named_asm_labels, clippy::extra_unused_type_parameters, reason = "the symbols are weak, and are defined once in each object")]
+        #[allow(named_asm_labels, clippy::extra_unused_type_parameters, reason = "the linker keeps one definition of each symbol")]
         #[inline(never)]
         pub fn link<T>() {
             if cfg!(all(target_env = "gnu", not(target_feature = "crt-static"))) {
@@ -57,11 +74,12 @@ macro_rules! replace {
                 $(unsafe {
                     core::arch::asm!(
                         concat!(".ifndef ", stringify!($name)),
-                        ".pushsection .text.ringwise_interception, \"ax\", %progbits",
+                        concat!(".pushsection .text.ringwise_interception, \"axG\", %progbits, __interceptor_", stringify!($name), ", comdat"),
                         ".balign 4",
                         concat!(".weak ", stringify!($name)),
                         concat!(".type ", stringify!($name), ", %function"),
-                        concat!(stringify!($name), ":"),
+                        concat!(".globl __interceptor_", stringify!($name)),
+                        concat!(stringify!($name), ": __interceptor_", stringify!($name), ":"),
                         jump!(),
                         ".popsection",
                         ".endif",
@@ -78,6 +96,8 @@ replace! {
     fn clock_gettime(id: clockid_t, time: *mut timespec) -> c_int = read_clock(id, time);
     fn nanosleep(time: *const timespec, rest: Opaque) -> c_int = sleep(libc::CLOCK_MONOTONIC, 0, time);
     fn clock_nanosleep(id: clockid_t, flags: c_int, time: *const timespec, rest: Opaque) -> c_int = sleep(id, flags, time);
+    fn epoll_wait(set: c_int, events: Opaque, count: c_int, millis: c_int) -> c_int =
+        super::guest::skip_wait(millis).then(|| libc::epoll_wait(set, events.cast(), count, 0));
     fn getrandom(bytes: *mut u8, length: usize, flags: c_uint) -> isize = fill(bytes, length);
     fn getentropy(bytes: *mut u8, length: usize) -> c_int = fill(bytes, length).map(|_| 0);
     fn syscall(number: c_long, a: usize, b: usize, c: usize, d: usize, e: usize, f: usize) -> c_long = raw_call(number, [a, b, c, d, e, f]);
@@ -286,73 +306,4 @@ pub(crate) fn on_bare_thread<R: Send>(code: impl FnOnce() -> R + Send) -> R {
         libc::pthread_join(thread, ptr::null_mut());
     }
     result.expect("the thread has called the closure").unwrap_or_else(|panic| resume_unwind(panic))
-}
-
-/// Returns the program's thread-local variables on this thread, as aligned words.
-fn thread_locals<Word>() -> impl Iterator<Item = *mut Word> {
-    unsafe extern "C" fn read_first(object: *mut libc::dl_phdr_info, _: usize, block: Opaque) -> c_int {
-        // SAFETY: The C library describes a loaded object, of which the program is the first. `block` is the tuple below.
-        unsafe {
-            let headers = slice_at((*object).dlpi_phdr, (*object).dlpi_phnum.into());
-            let size = headers
-                .iter()
-                .find(|header| header.p_type == libc::PT_TLS)
-                .map_or(0, |header| header.p_memsz);
-            block.cast::<(Opaque, usize)>().write(((*object).dlpi_tls_data, size as usize));
-        }
-        1
-    }
-    let mut block: (Opaque, usize) = (ptr::null_mut(), 0);
-    // SAFETY: The callback has the documented signature, and `block` outlives the call.
-    unsafe { libc::dl_iterate_phdr(Some(read_first), (&raw mut block).cast()) };
-    let (start, size) = block;
-    let offsets = (0..=size.saturating_sub(size_of::<Word>())).step_by(align_of::<Word>());
-    offsets
-        .map(move |offset| start.wrapping_byte_add(offset).cast::<Word>())
-        .filter(move |word| !start.is_null() && word.is_aligned())
-}
-
-/// The keys from which `RandomState::new` derives those of each `HashMap` on this thread. `std` draws them once for each thread, and
-/// offers no way to set them.
-pub(super) struct HashKeys(*mut [u64; 2]);
-
-impl HashKeys {
-    /// Finds the variable by its value, which is that of the latest `RandomState` with the first key increased. Those are 128 random bits.
-    #[allow(clippy::disallowed_types, reason = "it makes the type deterministic")]
-    pub(super) fn find() -> Option<Self> {
-        // SAFETY: The type consists of two integers, and the compiler checks its size.
-        let [first, second] =
-            unsafe { mem::transmute::<std::hash::RandomState, [u64; 2]>(std::hash::RandomState::new()) };
-        // SAFETY: The words lie within this thread's own block.
-        thread_locals::<[u64; 2]>()
-            .find(|word| unsafe { word.read_volatile() } == [first.wrapping_add(1), second])
-            .map(Self)
-    }
-
-    pub(super) fn set(&self, keys: [u64; 2]) {
-        // SAFETY: The variable is a `Cell` of two integers. This type is not `Send`, so the variable belongs to this thread.
-        unsafe { self.0.write_volatile(keys) };
-    }
-}
-
-/// Sets the state of the generator that tokio's `select!` and `watch` use on this thread. tokio mixes a counter of the whole process into
-/// it, and only its unstable interface can seed it. The state is recognized by the step of xorshift that `draw` makes it take.
-pub(super) fn seed_tokio(draw: fn(), state: [u32; 2]) {
-    let step = |[one, two]: [u32; 2]| {
-        let shifted = one ^ one << 17;
-        [two, shifted ^ two ^ shifted >> 7 ^ two >> 16]
-    };
-    draw();
-    // SAFETY: The words lie within this thread's own block.
-    let before =
-        Vec::from_iter(thread_locals::<[u32; 2]>().map(|word| (word, unsafe { word.read_volatile() })));
-    draw();
-    for (word, old) in before {
-        // SAFETY: As above. A word that has taken this step is the generator's pair of integers, for which any value is valid.
-        unsafe {
-            if old != [0; 2] && word.read_volatile() == step(old) {
-                word.write_volatile(state);
-            }
-        }
-    }
 }

@@ -141,6 +141,12 @@ impl<S: Service> Simulation<S> {
         self.list_work = list;
     }
 
+    /// Describes the unfinished work of all running nodes.
+    pub(crate) fn unfinished_work(&self) -> String {
+        let nodes = (0..self.nodes.len() as u16).map(NodeId).filter(|node| self.is_alive(*node));
+        nodes.map(|node| (self.list_work)(self, node)).collect()
+    }
+
     /// Fails the test if the last visit has escaped, or if the service has caught a panic and the test has asked for that.
     pub(super) fn check_for_panic(&mut self, node: NodeId) {
         self.collect_notes();

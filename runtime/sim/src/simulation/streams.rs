@@ -8,6 +8,7 @@ use crate::context::{Conn, Ends};
 use crate::direct_socket::Calls;
 use crate::faults::Kind;
 use crate::net::{Owner, Packet, move_front};
+use crate::trace::{NoteKind, sentences};
 use core::time::Duration;
 use machine::direct_io::ReadMode;
 use machine::id::Key;
@@ -25,6 +26,22 @@ impl<S: Service> Simulation<S> {
     #[must_use]
     pub fn sent_by(&self, node: NodeId) -> (u64, u64) {
         (self.node(node).sent_packets, self.node(node).sent_bytes)
+    }
+
+    /// Adds the output of a connection to the trace.
+    pub(super) fn note_sent(&mut self, Ends { wire, side }: Ends, bytes: &[u8]) {
+        self.trace.bytes(bytes);
+        if self.trace.takes_notes()
+            && !bytes.is_empty()
+            && let Some(wire) = self.wires.get(wire)
+            && let Some((node, _, conn)) = wire.ends[side].connection()
+        {
+            let receiver = wire.nodes.map(|nodes| nodes[1 - side]).or(wire.ends[1 - side].node());
+            let receiver = receiver.map_or("its peer", |node| &self.node(node).name);
+            let peer = wire.ends[1 - side].connection().map(|(.., peer)| peer.0);
+            let text = sentences::message(bytes, receiver, conn.0, peer);
+            self.explain(Some(node), NoteKind::Action, || text);
+        }
     }
 
     /// Sends the bytes queued at this end, as far as the peer's window allows. A task can fill the rest of the window directly.
@@ -93,7 +110,7 @@ impl<S: Service> Simulation<S> {
     /// Applies a task's calls to the wire. As with a real socket, their bytes would overtake any output that the runtime still has.
     pub(super) fn apply_direct_calls(&mut self, ends: Ends, mode: ReadMode, calls: Calls) {
         self.counts.add(&calls.counts);
-        self.trace.bytes(&calls.sent);
+        self.note_sent(ends, &calls.sent);
         let Some(wire) = self.wires.get_mut(ends.wire) else { return };
         let (owner, input) = (wire.ends[ends.side], &mut wire.flows[1 - ends.side]);
         input.arrived.drain(..calls.received);
@@ -303,7 +320,7 @@ impl<S: Service> Simulation<S> {
         wire.flows[side].waiting.extend(&pending);
         wire.flows[side].fin_wanted = true;
         wire.flows[1 - side].arrived.clear();
-        self.trace.bytes(&pending);
+        self.note_sent(Ends { wire: key, side }, &pending);
         self.schedule_event(closing.first_look(self.setup.limits.flush), Event::CheckClosing(key, side));
         self.pump(key, side);
         self.pump(key, 1 - side);

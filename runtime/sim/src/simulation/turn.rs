@@ -265,7 +265,7 @@ impl<S: Service> Simulation<S> {
             flow.waiting.extend(&pending);
             flow.fin_wanted |= finish;
         }
-        self.trace.bytes(&pending);
+        self.note_sent(ends, &pending);
         self.pump(ends.wire, ends.side);
         self.core_mut(node, core).context.recount(conn, false);
     }

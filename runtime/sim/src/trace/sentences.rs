@@ -5,11 +5,12 @@ use machine::Ticket;
 use machine::file_io::{FileAccess, FileRequest, PathChange};
 use machine::id::Key;
 
+/// A message is quoted up to this length, of which its end gets a third.
+const QUOTED_BYTES_MAX: usize = 48;
+
 /// Returns what a core does in this step, or `None` if the step is too rare to have a sentence.
 pub(super) fn core_step(Step { what, who, detail, .. }: Step) -> Option<String> {
-    // The index of a connection is reused, so its generation follows.
-    let Key { index, generation } = Key::from_bits(who);
-    let connection = format!("connection {index}.{generation}");
+    let connection = connection(Key::from_bits(who));
     Some(match what {
         "on_start" => "starts".into(),
         "on_timer" if who == 0 => "wakes up".into(),
@@ -27,6 +28,22 @@ pub(super) fn core_step(Step { what, who, detail, .. }: Step) -> Option<String> 
         "on_order drain" => "begins to shut down".into(),
         _ => format!("loses {connection}: {}", what.strip_prefix("on_end ")?),
     })
+}
+
+/// The index of a connection is reused, so its generation follows.
+fn connection(Key { index, generation }: Key) -> String {
+    format!("connection {index}.{generation}")
+}
+
+pub(crate) fn message(bytes: &[u8], receiver: &str, conn: Key, peer: Option<Key>) -> String {
+    let quoted = if bytes.len() <= QUOTED_BYTES_MAX {
+        format!("\"{}\"", bytes.escape_ascii())
+    } else {
+        let (start, end) = (&bytes[..QUOTED_BYTES_MAX * 2 / 3], &bytes[bytes.len() - QUOTED_BYTES_MAX / 3..]);
+        format!("{} bytes, \"{}\"...\"{}\",", bytes.len(), start.escape_ascii(), end.escape_ascii())
+    };
+    let peer = peer.map(|peer| format!(" (there {})", connection(peer))).unwrap_or_default();
+    format!("sends {quoted} on {} to {receiver}{peer}", connection(conn))
 }
 
 pub(crate) fn file_request(ticket: Ticket, request: &FileRequest) -> String {

@@ -1,12 +1,18 @@
-//! Selects the lines of a report: the faults, what each crash interrupted and lost, the log, and the last steps.
+//! Selects the lines of a report: the faults, what each crash interrupted and lost, the log, the last messages and disk
+//! requests, and the last steps.
 
-use super::{Entry, LINK_STEPS, NODE_STEPS, Note, NoteKind, SHOWN_WITH_TASKS, Trace};
+use super::{Entry, LINK_STEPS, NODE_STEPS, Note, NoteKind, Trace};
 use machine::{Instant, NodeId};
 
 /// A report shows this many of the last lines of each kind.
 const FAULTS_SHOWN: usize = 40;
 const LOSSES_SHOWN: usize = 30;
 const LOG_LINES_SHOWN: usize = 40;
+const ACTIONS_SHOWN: usize = 80;
+const STEPS_SHOWN: usize = 20;
+/// It shows this many actions before and after each of the last few faults.
+const LINES_AROUND_FAULT: usize = 16;
+const FAULTS_EXPLAINED: usize = 4;
 /// It shows this many of a node's steps before each of the last few crashes.
 const STEPS_BEFORE_CRASH: usize = 8;
 const CRASHES_EXPLAINED: usize = 4;
@@ -35,7 +41,8 @@ impl Trace {
             lines.push(self.line_of(entry, names));
         }
         lines.extend(notes.map(Note::line));
-        mark_story(&mut lines);
+        let end = lines.partition_point(|line| self.blamed.is_none_or(|blamed| line.at <= blamed));
+        mark_story(&mut lines[..end]);
         lines
     }
 
@@ -43,12 +50,14 @@ impl Trace {
         let mut text = String::new();
         for line in self.lines(names) {
             if !line.is_in_story {
-                text += if text.ends_with("  ...\n") { "" } else { "  ...\n" };
+                // Steps lie between all other lines, so a mark for each gap would double the report.
+                let is_gap = line.kind != NoteKind::Step && !text.ends_with("  ...\n");
+                text += if is_gap { "  ...\n" } else { "" };
                 continue;
             }
             let name = line.node.and_then(|node| names.get(usize::from(node.0))).unwrap_or(&"world");
             let label = match line.kind {
-                NoteKind::Step | NoteKind::Change => "",
+                NoteKind::Step | NoteKind::Change | NoteKind::Action => "",
                 NoteKind::Fault => "FAULT: ",
                 NoteKind::Loss => "LOST: ",
                 NoteKind::Log => "LOG: ",
@@ -74,6 +83,7 @@ impl Trace {
                 "restart" | "exit" | "link healed" | "disk freed" | "disk resumed" | "calm" => {
                     NoteKind::Change
                 }
+                "begins" | "on_stored file" => NoteKind::Action,
                 _ if is_of_node => NoteKind::Fault,
                 _ => NoteKind::Step,
             },
@@ -93,7 +103,8 @@ impl Note {
 
 fn mark_story(lines: &mut [Line]) {
     let counts = [
-        (NoteKind::Step, SHOWN_WITH_TASKS),
+        (NoteKind::Step, STEPS_SHOWN),
+        (NoteKind::Action, ACTIONS_SHOWN),
         (NoteKind::Fault, FAULTS_SHOWN),
         (NoteKind::Change, FAULTS_SHOWN),
         (NoteKind::Loss, LOSSES_SHOWN),
@@ -106,8 +117,15 @@ fn mark_story(lines: &mut [Line]) {
     for crash in Vec::from_iter(crashes.take(CRASHES_EXPLAINED)) {
         let node = lines[crash].node;
         mark_last(&mut lines[..crash], STEPS_BEFORE_CRASH, |line| {
-            line.kind == NoteKind::Step && line.node == node
+            matches!(line.kind, NoteKind::Step | NoteKind::Action) && line.node == node
         });
+    }
+    let faults = (0..lines.len()).rev().filter(|index| lines[*index].kind == NoteKind::Fault);
+    for fault in Vec::from_iter(faults.take(FAULTS_EXPLAINED)) {
+        let is_action = |line: &Line| line.kind == NoteKind::Action;
+        mark_last(&mut lines[..fault], LINES_AROUND_FAULT, is_action);
+        let later = lines[fault..].iter_mut().filter(|line| is_action(line));
+        later.take(LINES_AROUND_FAULT).for_each(|line| line.is_in_story = true);
     }
 }
 

@@ -7,6 +7,8 @@ use std::{env, fs, io};
 
 /// The page has all faults, but only this many of the last other lines, so that a browser can still show it.
 const LINES_MAX: usize = 10_000;
+/// The top of the page links to this many of the last faults and losses.
+const LINKS_MAX: usize = 12;
 
 const STYLE: &str = "
 :root { color-scheme: light dark; font: 14px system-ui, sans-serif }
@@ -15,6 +17,7 @@ h1 { font-size: 1.3rem }
 pre { white-space: pre-wrap; border-left: 4px solid #d33; padding: .5rem 1rem }
 table { border-collapse: collapse; table-layout: fixed; width: 100%; margin-top: 1rem }
 thead th { position: sticky; top: 0; background: Canvas; border-bottom: 2px solid #888; padding: .4rem }
+tr { scroll-margin-top: 50vh }
 thead th:first-child { width: 7.5rem }
 td { border-left: 1px solid #8886; padding: .1rem .5rem; vertical-align: top; overflow-wrap: anywhere }
 td:first-child { border: 0; text-align: right; font-variant-numeric: tabular-nums }
@@ -47,6 +50,7 @@ fn page(title: &str, failure: &str, lines: &[Line], names: &[&str]) -> String {
     let (title, failure) = (escape(title), escape(failure));
     let lanes: String = names.iter().map(|name| format!("<th>{}</th>", escape(name))).collect();
     let mut rows = String::new();
+    let mut links = Vec::new();
     let mut is_down = vec![false; names.len()];
     for (index, line) in lines.iter().enumerate() {
         let Some(node) = line.node.map(|node| usize::from(node.0)).filter(|node| *node < names.len()) else {
@@ -59,12 +63,19 @@ fn page(title: &str, failure: &str, lines: &[Line], names: &[&str]) -> String {
         let class = match line.kind {
             NoteKind::Step if line.is_in_story => "step",
             NoteKind::Step => "step routine",
+            NoteKind::Action if line.is_in_story => "action",
+            NoteKind::Action => "action routine",
             NoteKind::Fault => "fault",
             NoteKind::Change => "change",
             NoteKind::Loss => "loss",
             NoteKind::Log => "log",
         };
-        let _ = write!(rows, "<tr class=\"{class}\"><td>{:.6} s", line.at.nanos() as f64 / 1e9);
+        let time = format!("{:.6} s", line.at.nanos() as f64 / 1e9);
+        let _ = write!(rows, "<tr id=\"{index}\" class=\"{class}\"><td>{time}");
+        if line.is_in_story && matches!(line.kind, NoteKind::Fault | NoteKind::Loss) {
+            let (name, text) = (escape(names[node]), escape(&line.text));
+            links.push(format!("<li><a href=\"#{index}\">{time}</a> {name}: {text}"));
+        }
         for (lane, is_down) in is_down.iter().enumerate() {
             match (lane == node, is_down) {
                 (true, _) => _ = write!(rows, "<td class=\"event\">{}", escape(&line.text)),
@@ -74,9 +85,10 @@ fn page(title: &str, failure: &str, lines: &[Line], names: &[&str]) -> String {
         }
         rows.push('\n');
     }
+    let links = links[links.len().saturating_sub(LINKS_MAX)..].concat();
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\n\
-         <title>{title}</title><style>{STYLE}</style>\n<h1>{title}</h1><pre>{failure}</pre>\n\
+         <title>{title}</title><style>{STYLE}</style>\n<h1>{title}</h1><pre>{failure}</pre><ul>{links}</ul>\n\
          <p>Faults are red, recoveries are green, lost data is orange, and the log is blue. A hatched node is down.</p>\n\
          <input type=\"checkbox\" id=\"all\"> <label for=\"all\">Show all steps, up to the last {LINES_MAX}</label>\n\
          <table><thead><tr><th>time</th>{lanes}</tr></thead>\n{rows}</table></html>\n"
