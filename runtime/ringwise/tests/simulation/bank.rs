@@ -4,18 +4,18 @@ mod program;
 
 use crate::{SEEDS, ask, numbers, sleep_up_to};
 use program::ACCOUNTS;
-use ringwise::sim::Runs;
+use ringwise::sim::{Faults, Runs};
 use ringwise::task::{random, spawn};
 use ringwise::time::{Duration, timeout};
 use ringwise::world::{self, World};
 
 #[test]
 fn the_correct_bank_passes() {
-    world::run(settings(world::seeds(SEEDS)), test);
+    world::run_in_parallel(settings(world::seeds(SEEDS)), test);
 }
 
 pub(crate) fn settings(runs: Runs) -> Runs {
-    runs.cores(3)
+    runs.faults(Faults::rough()).cores(3)
 }
 
 pub(crate) async fn test(world: World) {
@@ -49,7 +49,7 @@ async fn client(first_id: u64) -> Vec<(usize, i64)> {
 }
 
 async fn retry(request: &str) -> String {
-    for _ in 0..200 {
+    for _ in 0..500 {
         if let Ok(Ok(reply)) = timeout(Duration::from_millis(20), ask("bank", format!("{request}\n"))).await {
             return reply;
         }

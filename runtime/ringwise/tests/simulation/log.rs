@@ -2,10 +2,10 @@
 
 mod program;
 
-use crate::{SEEDS, ask, sleep_up_to};
+use crate::{SEEDS, WORK_TIME, pause, try_ask};
 use ringwise::sim::{Faults, Runs};
 use ringwise::task::{random, spawn};
-use ringwise::time::{Duration, timeout};
+use ringwise::time::sleep;
 use ringwise::world::{self, World};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -22,51 +22,48 @@ struct Model {
 
 #[test]
 fn the_correct_log_passes() {
-    world::run(settings(world::seeds(SEEDS)), test);
+    world::run_in_parallel(settings(world::seeds(SEEDS)), test);
 }
 
 pub(crate) fn settings(runs: Runs) -> Runs {
-    runs.faults(Faults { disk_fails: 20, full: 20, full_max: Duration::from_millis(5), ..Faults::none() })
+    runs.faults(Faults::disastrous())
 }
 
 pub(crate) async fn test(world: World) {
     let node = world.node("log", program::main);
     node.allow_errors();
     let model = Rc::new(RefCell::default());
-    let clients = [(); 4].map(|()| spawn(client(model.clone())));
-    for _ in 0..6 {
-        sleep_up_to(20).await;
-        if random().is_multiple_of(2) {
-            node.power_cut().await;
-        }
-        node.restart().await;
-    }
+    let clients = [(); 3].map(|()| spawn(client(model.clone())));
+    sleep(WORK_TIME).await;
     clients.iter().for_each(|client| client.abort());
     world.stop_faults().await;
     node.restart().await;
-    world.connect("log:7000").await;
-    read_all(&model).await.expect("the log has recovered");
+    while read_all(&model).await.is_none() {
+        pause().await;
+    }
 }
 
 async fn client(model: Rc<RefCell<Model>>) {
     loop {
-        let request =
-            async { if random().is_multiple_of(8) { read_all(&model).await } else { append(&model).await } };
-        let _ = timeout(Duration::from_millis(30), request).await;
-        sleep_up_to(2).await;
+        if random().is_multiple_of(8) {
+            read_all(&model).await
+        } else {
+            append(&model).await
+        };
+        pause().await;
     }
 }
 
 async fn append(model: &RefCell<Model>) -> Option<()> {
     let record = format!("{}:{}", model.borrow().sent.len(), "x".repeat(random() as usize % 600));
     model.borrow_mut().sent.insert(record.clone());
-    let reply = ask("log", [&(record.len() as u16).to_le_bytes(), record.as_bytes()].concat()).await.ok()?;
+    let reply = try_ask("log", [&(record.len() as u16).to_le_bytes(), record.as_bytes()].concat()).await?;
     (reply == "ok").then(|| _ = model.borrow_mut().promised.insert(record))
 }
 
 async fn read_all(model: &RefCell<Model>) -> Option<()> {
     let promised = model.borrow().promised.clone();
-    let listing = ask("log", READ_ALL).await.ok()?;
+    let listing = try_ask("log", READ_ALL).await?;
     let found = BTreeSet::from_iter(listing.split_terminator(' ').map(String::from));
     let mut model = model.borrow_mut();
     assert!(found.is_subset(&model.sent), "the log has a record that nobody has sent");

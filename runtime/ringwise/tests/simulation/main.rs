@@ -1,5 +1,6 @@
 //! Shows that the simulator finds classic mistakes. Each directory has a small, correct server or two, in which a [switch](bugs) plants
-//! one mistake. The module around it has one test, which uses the server as a client would, and never reads the switch.
+//! one mistake. The module around it has one test, which uses the server as a client would, and never reads the switch. All faults come
+//! from a preset.
 //!
 //! This command prints the number of seeds that each bug needs:
 //!
@@ -19,11 +20,13 @@ mod squares;
 
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::task::{random, spawn};
-use ringwise::time::{Duration, sleep};
+use ringwise::time::{Duration, sleep, timeout};
 use std::io::{self, ErrorKind};
 
 /// The seeds of a correct program. `RINGWISE_SEEDS` overrides the argument of `seeds()`.
 const SEEDS: u64 = 50;
+/// The clients work for this long under faults.
+const WORK_TIME: Duration = Duration::from_secs(2);
 /// No line of any protocol here is longer.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
@@ -50,14 +53,20 @@ async fn ask(node: &str, request: impl AsRef<[u8]>) -> io::Result<String> {
     read_line(&mut stream).await
 }
 
+/// Like [`ask`], but returns `None` after an error or a timeout.
+async fn try_ask(node: &str, request: impl AsRef<[u8]>) -> Option<String> {
+    timeout(Duration::from_millis(100), ask(node, request)).await.ok()?.ok()
+}
+
 fn numbers(line: &str) -> Vec<i64> {
     line.split_whitespace().map(|word| word.parse().expect("the word is a number")).collect()
 }
 
-fn random_duration(millis_max: u64) -> Duration {
-    Duration::from_micros(random() % (millis_max * 1000))
+async fn sleep_up_to(millis: u64) {
+    sleep(Duration::from_micros(random() % (millis * 1000))).await;
 }
 
-async fn sleep_up_to(millis: u64) {
-    sleep(random_duration(millis)).await;
+/// Waits between two requests of a client. Most pauses are short, so that requests come in bursts.
+async fn pause() {
+    sleep_up_to(if random().is_multiple_of(4) { 300 } else { 3 }).await;
 }

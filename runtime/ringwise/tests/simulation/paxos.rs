@@ -10,6 +10,10 @@ use ringwise::task::{random, spawn};
 use ringwise::time::{Duration, sleep, timeout};
 use ringwise::world::{self, History, World};
 
+/// Adds 1, or adds 0 in order to read. The reply is the sum.
+#[derive(Debug, PartialEq)]
+struct Add(u64);
+
 #[test]
 fn the_correct_replicas_pass() {
     world::run_in_parallel(settings(world::seeds(SEEDS)), test);
@@ -29,17 +33,16 @@ pub(crate) async fn test(world: World) {
     }
     sleep(Duration::from_secs(3)).await;
     sometimes("the replicas do work", history.acknowledged() > 30);
-    history.assert_linearizable(0, |counter: &mut u64, added| {
+    history.assert_linearizable(0, |counter: &mut u64, Add(added)| {
         *counter += added;
         *counter
     });
 }
 
-/// Adds 1, or adds 0 in order to read.
-async fn client(history: History<u64, u64>) {
+async fn client(history: History<Add, u64>) {
     loop {
         let (node, added) = (NODES[random() as usize % NODES.len()], random() % 2);
-        let call = history.begin(added);
+        let call = history.begin(Add(added));
         match timeout(Duration::from_millis(500), ask(node, format!("add {added}\n")))
             .await
             .ok()

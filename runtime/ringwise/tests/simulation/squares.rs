@@ -3,18 +3,18 @@
 mod program;
 
 use crate::{SEEDS, read_line, sleep_up_to};
-use ringwise::sim::Runs;
+use ringwise::sim::{Faults, Runs};
 use ringwise::task::random;
 use ringwise::time::{Duration, timeout};
 use ringwise::world::{self, World};
 
 #[test]
 fn the_correct_squares_pass() {
-    world::run(settings(world::seeds(SEEDS)), test);
+    world::run_in_parallel(settings(world::seeds(SEEDS)), test);
 }
 
 pub(crate) fn settings(runs: Runs) -> Runs {
-    runs.cores(3)
+    runs.faults(Faults::rough()).cores(3)
 }
 
 pub(crate) async fn test(world: World) {
@@ -29,7 +29,7 @@ pub(crate) async fn test(world: World) {
             }
         }
         for number in numbers {
-            let reply = timeout(Duration::from_secs(1), read_line(&mut stream)).await;
+            let reply = timeout(Duration::from_secs(10), read_line(&mut stream)).await;
             let reply = reply.ok().and_then(Result::ok).expect("a reply is missing");
             assert_eq!(reply, (number * number).to_string(), "the reply belongs to another request");
         }

@@ -4,12 +4,11 @@
 //! number. A worker answers a connection with a number. Both close the connection to refuse.
 
 use crate::bugs::Bug;
-use crate::{ask, listen, numbers, read_line};
-use ringwise::net::{TcpListener, TcpStream};
-use ringwise::time::{Duration, Instant};
-use std::cell::Cell;
+use crate::{numbers, read_line, try_ask};
+use ringwise::fs::{self, File};
+use ringwise::net::TcpListener;
+use ringwise::time::{Duration, Instant, timeout};
 use std::io;
-use std::rc::Rc;
 
 const LEASE: Duration = Duration::from_millis(50);
 
@@ -31,25 +30,35 @@ impl Lease {
 }
 
 pub(super) async fn registry() -> io::Result<()> {
-    let lease = Rc::new(Cell::new(Lease::expired()));
-    listen(|worker| serve_worker(worker, lease.clone())).await
+    let file = File::options().write(true).create(true).open("lease").await?;
+    fs::sync_dir(".").await?;
+    let stored = fs::read("lease").await?;
+    let [token, last_number] =
+        [0, 1].map(|index| stored.as_chunks().0.get(index).map_or(0, |word| i64::from_le_bytes(*word)));
+    let mut lease = Lease { token, last_number, ..Lease::expired() };
+    let listener = TcpListener::bind("0.0.0.0:7000").await?;
+    loop {
+        let (mut worker, _) = listener.accept().await?;
+        let Ok(Ok(request)) = timeout(LEASE, read_line(&mut worker)).await else { continue };
+        let Some(reply) = decide(&numbers(&request), &mut lease) else { continue };
+        file.write_all_at([lease.token, lease.last_number].map(i64::to_le_bytes).as_flattened(), 0).await?;
+        file.sync_data().await?;
+        let _ = worker.write_all(reply.as_bytes()).await;
+    }
 }
 
-async fn serve_worker(mut worker: TcpStream, current: Rc<Cell<Lease>>) -> io::Result<()> {
-    let request = numbers(&read_line(&mut worker).await?);
-    let lease = current.get();
-    match request[..] {
+fn decide(request: &[i64], lease: &mut Lease) -> Option<String> {
+    match *request {
         [] if !lease.is_valid() => {
-            let token = lease.token + 1;
-            current.set(Lease { token, until: Instant::now() + LEASE, ..lease });
-            worker.write_all(format!("{token} {}\n", lease.last_number).as_bytes()).await
+            *lease = Lease { token: lease.token + 1, until: Instant::now() + LEASE, ..*lease };
+            Some(format!("{} {}\n", lease.token, lease.last_number))
         }
         // The worker has checked its lease, but may have been paused since then.
-        [token, last_number] if token == lease.token || Bug::TrustedLease.is_planted() => {
-            current.set(Lease { last_number, ..lease });
-            worker.write_all(b"ok\n").await
+        [token, number] if token == lease.token || Bug::TrustedLease.is_planted() => {
+            lease.last_number = lease.last_number.max(number);
+            Some("ok\n".into())
         }
-        _ => Ok(()),
+        _ => None,
     }
 }
 
@@ -58,16 +67,16 @@ pub(super) async fn worker() -> io::Result<()> {
     let mut lease = Lease::expired();
     loop {
         let (mut client, _) = listener.accept().await?;
-        if let Ok(number) = next_number(&mut lease).await {
+        if let Some(number) = next_number(&mut lease).await {
             let _ = client.write_all(format!("{number}\n").as_bytes()).await;
         }
     }
 }
 
-async fn next_number(lease: &mut Lease) -> io::Result<i64> {
+async fn next_number(lease: &mut Lease) -> Option<i64> {
     if !lease.is_valid() {
         let until = Instant::now() + LEASE;
-        let granted = numbers(&ask("registry", "\n").await?);
+        let granted = numbers(&try_ask("registry", "\n").await?);
         let is_cached = lease.token > 0 && Bug::StaleCache.is_planted();
         *lease = Lease {
             token: granted[0],
@@ -76,6 +85,6 @@ async fn next_number(lease: &mut Lease) -> io::Result<i64> {
         };
     }
     lease.last_number += 1;
-    ask("registry", format!("{} {}\n", lease.token, lease.last_number)).await?;
-    Ok(lease.last_number)
+    try_ask("registry", format!("{} {}\n", lease.token, lease.last_number)).await?;
+    Some(lease.last_number)
 }
