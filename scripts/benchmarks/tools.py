@@ -21,8 +21,8 @@ WORK = ROOT / "target/benchmarks"
 # Our programs, each with its path in Cargo's output directory.
 OURS = {name: name for name in ("dht", "balancer", "faas", "scheduler", "waves", "loadgen")}
 OURS["stand"] = "examples/stand"
-# The workspaces under scripts/ that implement one server on our library and on its peers.
-CRATES = {"web_bench", "runtime_bench", "ecosystem"}
+# The workspaces under scripts/ that implement one program on our library and on its peers.
+CRATES = {"web_bench", "runtime_bench", "sim_bench", "ecosystem"}
 # For each library, the file that pins its version.
 LIBRARIES = {"Celery": HERE / "requirements.txt", "BullMQ": ROOT / "tests/frameworks/package-lock.json"}
 CONDA_VERSIONS = {**dict(PACKAGES), "nginx": "1.31.1", "caddy": "2.11.2"}
