@@ -69,9 +69,7 @@ fn simulate_boxed(runs: Runs, test: &(dyn Fn() -> BoxFuture<bool> + Sync)) {
 pub(crate) fn stuck_message(has_timed_out: bool, timeout: Duration) -> String {
     let limit =
         if has_timed_out { format!("{timeout:?} of virtual time") } else { format!("{EVENTS_MAX} events") };
-    format!(
-        "the test did not end within {limit}. It is stuck, or it waits for a real thread or a timer of tokio"
-    )
+    format!("the test did not end within {limit}. It is stuck, or it waits for a real thread")
 }
 
 /// Panics unless the task of a simulated test, which has ended, has returned true.

@@ -17,6 +17,8 @@
 //! ```
 
 mod address;
+#[cfg(feature = "tokio-runtime")]
+pub(crate) mod send_stream;
 mod streams;
 mod udp;
 
@@ -25,6 +27,8 @@ pub use crate::executor::net::{TcpListener, TcpStream, UnixStream, copy_bidirect
 #[doc(inline)]
 pub use crate::executor::udp::UdpSocket;
 pub use address::{ToSocketAddrs, lookup_host};
+#[cfg(feature = "tokio-runtime")]
+pub use send_stream::{Connector, SendStream};
 pub use streams::UnixListener;
 
 /// The halves of a [`TcpStream`].

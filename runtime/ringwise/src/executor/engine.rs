@@ -32,6 +32,9 @@ const SHUTDOWN_TIMER: TimerId = TimerId(1);
 /// Fires when another thread has woken a task, so that this core polls the task.
 const THREAD_TIMER: TimerId = TimerId(2);
 const RELEASE_TIMER: TimerId = TimerId(3);
+/// Causes a turn in which the tokio runtime of a simulated process has work.
+#[cfg(feature = "tokio-runtime")]
+pub(super) const TOKIO_TIMER: TimerId = TimerId(4);
 
 /// A stream holds back output for at most this long while its task waits for another core.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(1);
@@ -59,6 +62,8 @@ pub(crate) struct Executor {
     /// The number of tasks that had yielded at the end of the last turn.
     yielded_before_turn: usize,
     shutdown: Shutdown,
+    #[cfg(feature = "tokio-runtime")]
+    tokio: Option<super::virtual_tokio::VirtualTokio>,
     /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
     entered: Option<Scope>,
 }
@@ -94,6 +99,8 @@ impl Executor {
             polls_before_turn: 0,
             yielded_before_turn: 0,
             shutdown: Shutdown::new(core.process.board().clone()),
+            #[cfg(feature = "tokio-runtime")]
+            tokio: super::virtual_tokio::VirtualTokio::new(cx),
             entered: (!core.is_simulated).then(|| core.enter()),
             core,
         }
@@ -105,8 +112,11 @@ impl Executor {
 
     /// Enters a simulated core. Call it before any code of the program runs.
     #[inline]
-    pub(crate) fn enter(&self) -> Option<Scope> {
-        self.entered.is_none().then(|| self.core.enter())
+    pub(crate) fn enter(&self) -> Option<impl Sized + use<>> {
+        let scope = self.entered.is_none().then(|| self.core.enter());
+        #[cfg(feature = "tokio-runtime")]
+        let scope = scope.map(|scope| (scope, self.tokio.as_ref().map(|tokio| tokio.enter())));
+        scope
     }
 
     #[inline]

@@ -236,3 +236,20 @@ fn watch_and_select_follow_the_seed() {
     assert_eq!(first, second);
     assert_ne!(first.first(), first.last());
 }
+
+#[ringwise::test(seeds = 5)]
+async fn timeout_layer_uses_virtual_time() -> io::Result<()> {
+    use tokio::io::AsyncReadExt;
+
+    let listener = ringwise::net::TcpListener::bind("127.0.0.1:0").await?;
+    let mut client = TcpStream::connect(listener.local_addr()?).await?;
+    let router = Router::new()
+        .route("/", get(std::future::pending::<()>))
+        .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, Duration::from_hours(1)));
+    spawn(ringwise::axum::serve(listener, router).into_future());
+    client.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
+    let mut response = String::new();
+    client.read_to_string(&mut response).await?;
+    assert!(response.starts_with("HTTP/1.0 408"), "{response}");
+    Ok(())
+}

@@ -178,7 +178,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = M>) {
-        let _scope = self.executor.enter();
+        let scope = self.executor.enter();
         self.executor.expire_timers(&mut self.parts, cx);
         if M::IS_REPLICATED
             && let Some(storage) = &mut self.parts.accesses.storage
@@ -187,6 +187,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             self.core.set_led_term(storage.led_term());
             self.advance(cx);
         }
+        drop(scope);
         self.executor.end_turn(cx);
     }
 

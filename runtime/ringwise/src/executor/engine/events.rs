@@ -84,6 +84,8 @@ impl Executor {
                 self.time_out_shutdown(user, cx);
                 self.advance(user, cx);
             }
+            #[cfg(feature = "tokio-runtime")]
+            super::TOKIO_TIMER => {}
             _ => return false,
         }
         true
@@ -110,10 +112,11 @@ impl Executor {
         }
     }
 
-    /// The service calls it last in its `on_turn_end`.
+    /// The service calls it last in its `on_turn_end`, and must have left a simulated core by then.
     #[inline]
     pub(crate) fn end_turn(&mut self, cx: &mut impl Context) {
         if let Some(collect) = self.core.collector.take() {
+            let _scope = self.enter();
             collect(&self.core, &mut |to, job, bytes| self.jobs.send(to, job, bytes, cx));
         }
         if self.shutdown.may_probe() && self.jobs.has_unprobed() && !self.jobs.is_probing() {
@@ -125,9 +128,14 @@ impl Executor {
         self.budget = if self.core.run_queue.draws_busy_turn() { Budget::BUSY } else { Budget::FULL };
         self.polls_before_turn = self.polls;
         self.yielded_before_turn = self.core.run_queue.yielded();
+        #[cfg(feature = "tokio-runtime")]
+        if let Some(tokio) = &self.tokio {
+            tokio.end_turn(cx);
+        }
     }
 
     pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {
+        let _scope = self.enter();
         self.pool.on_work_done(result, cx);
     }
 
