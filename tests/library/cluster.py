@@ -4,6 +4,8 @@ import os
 from pathlib import Path
 
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 from support.processes import Process
 from support.programs import EXAMPLES
 from support.timeouts import WAIT_SECONDS_MAX
@@ -21,7 +23,7 @@ def launch(port: int, directory: Path, node: int = 0, link_ports: list[int] | No
 
 def connect(port: int) -> redis.Redis:
     """Waits until the node serves. The client never repeats a command."""
-    client = redis.Redis("127.0.0.1", port, protocol=2, socket_timeout=WAIT_SECONDS_MAX, retry=None)
+    client = redis.Redis("127.0.0.1", port, protocol=2, socket_timeout=WAIT_SECONDS_MAX, retry=Retry(NoBackoff(), 0))
 
     def answers() -> bool:
         try:

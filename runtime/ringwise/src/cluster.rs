@@ -41,7 +41,7 @@
 //! | one copy of a partition | `replica`, `requests`, `steering`, `transfer` |
 //! | the copies of a core, their log and their snapshots | `host`, `log` |
 //! | sending a request to its leader | `replicated`, `router`, `message` |
-//! | the nodes, and where the copies are | `map`, `placement`, `membership`, `disk`, `keeper` |
+//! | the nodes, and where the copies are | `map`, `placement`, `membership`, `disk`, `shared_disk` |
 
 mod config;
 mod disk;
@@ -49,7 +49,6 @@ mod encoding;
 mod error;
 mod handshake;
 mod host;
-mod keeper;
 mod link;
 mod links;
 mod log;
@@ -63,6 +62,7 @@ mod replicated;
 mod requests;
 mod router;
 mod sessions;
+mod shared_disk;
 mod steering;
 mod store;
 mod transfer;
@@ -82,12 +82,12 @@ use crate::task::spawn;
 use disk::Record;
 use error::invalid_input;
 use handshake::Credentials;
-use keeper::Keeper;
 use links::Links;
 use machine::{Archived, Message};
 use map::{Change, Set};
 use membership::{Membership, dial_members};
 use placement::Placement;
+use shared_disk::SharedDisk;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
@@ -95,7 +95,6 @@ use std::sync::Arc;
 
 /// The name of a set becomes part of a directory's name.
 const NAME_BYTES_MAX: usize = 64;
-const MAJORITY: &str = "a majority of the cluster";
 
 /// This process's place in a cluster. The handle is cheap to clone, and any core can use it. The node serves until the runtime ends.
 ///
@@ -109,7 +108,7 @@ pub struct Cluster {
 impl Cluster {
     /// Opens the node's directory and its port, and makes it a member of its cluster. A runtime can do so once.
     ///
-    /// A node that has been a member returns at once. A node with an empty directory joins the cluster of its peers, which needs a
+    /// A node that has been a member at this address returns at once. A node with an empty directory joins the cluster of its peers, which needs a
     /// majority of them. If all listed nodes are empty, they found a new cluster. The call waits for as long as that takes, and logs why.
     ///
     /// # Errors
@@ -132,16 +131,16 @@ impl Cluster {
             })?),
             None => None,
         };
-        let keeper = Keeper::open(config.clone()).await?;
-        let (own_config, own_keeper) = (config.clone(), keeper.clone());
+        let disk = SharedDisk::open(config.clone()).await?;
+        let (own_config, own_disk) = (config.clone(), disk.clone());
         let start = async move |_| {
             let links = Links::start(own_config, credentials);
             spawn(links.clone().watch());
-            spawn(dial_members(links.clone(), own_keeper));
+            spawn(dial_members(links.clone(), own_disk));
             Ok(links)
         };
         let links = Sharded::start_on_each_core(start).await?;
-        Ok(Self { membership: Membership::join(config, keeper, &links, listener).await?, links })
+        Ok(Self { membership: Membership::join(config, disk, &links, listener).await?, links })
     }
 
     /// Opens the set of this name, whose keys have states of the type `T`, and recovers this node's copies of its partitions.
@@ -161,7 +160,7 @@ impl Cluster {
                 "the name {name:?} must have 1 to {NAME_BYTES_MAX} letters, digits, - and _"
             )));
         }
-        let Membership { config, keeper, reports, .. } = &self.membership;
+        let Membership { config, disk, reports, .. } = &self.membership;
         let sizes =
             [size_of::<Archived<T>>(), size_of::<Archived<T::Write>>(), size_of::<Archived<T::Reply>>()];
         let sizes = sizes.map(|size| size as u32);
@@ -181,10 +180,9 @@ impl Cluster {
                 })))
             }
         };
-        self.membership.change_until(MAJORITY, create).await?;
+        self.membership.change_until(create).await?;
         let owners = cores_of_partitions(partitions, LocalCore::current().shard)?;
-        Replicated::open(keeper.prepare(name, keeper.record().map.cluster, owners, reports.clone()).await?)
-            .await
+        Replicated::open(disk.prepare(name, disk.record().map.cluster, owners, reports.clone()).await?).await
     }
 
     /// Serves a function under this name, and returns a handle that calls it on any node. Each call is a task on one of the cores, with a
@@ -197,9 +195,8 @@ impl Cluster {
         name: &str,
         handler: impl AsyncFn(&Archived<Q>) -> R + Clone + Send + 'static,
     ) -> io::Result<Procedure<Q, R>> {
-        let Membership { config, keeper, .. } = &self.membership;
-        Procedure::serve(&self.links, name, keeper.record().map.cluster, config.request_timeout, handler)
-            .await
+        let Membership { config, disk, .. } = &self.membership;
+        Procedure::serve(&self.links, name, disk.record().map.cluster, config.request_timeout, handler).await
     }
 
     /// Returns the number of this node.
@@ -211,18 +208,19 @@ impl Cluster {
     /// Returns the numbers of the cluster's nodes, as far as this node knows them, including those that are down or are leaving.
     #[must_use]
     pub fn nodes(&self) -> Vec<u16> {
-        self.membership.keeper.record().map.nodes.iter().map(|node| node.number).collect()
+        self.membership.disk.record().map.nodes.iter().map(|node| node.number).collect()
     }
 
     /// Moves all copies away from a node, and then removes it for good. It may be any node, also this one or one that is down.
     ///
     /// The call returns when the node may be switched off. It waits for as long as that takes, and the removal continues if you drop the
-    /// future once the cluster has accepted it. Removing a node again succeeds.
+    /// future once the cluster has accepted it. Removing a node again succeeds. If several nodes are down, remove them
+    /// concurrently, because the copies of one may be placed on another.
     ///
     /// # Errors
     /// Fails with `InvalidInput` if the cluster has no such node, or no other.
     pub async fn remove_node(&self, node: u16) -> io::Result<()> {
-        self.membership.wait_until(MAJORITY, |_| true).await?;
+        self.membership.wait_for(|_| None).await?;
         let leave = |Record { map, .. }: &Record| match map.node(node) {
             Some(known) if known.is_leaving => Ok(None),
             Some(_) if map.has_staying_node_besides(node) => Ok(Some(Change::Leave(node))),
@@ -230,10 +228,8 @@ impl Cluster {
             None if map.removed.contains(&node) => Ok(None),
             None => Err(invalid_input(format!("the cluster has no node {node}"))),
         };
-        self.membership.change_until(MAJORITY, leave).await?;
-        self.membership
-            .wait_until("the copies of a leaving node to move", |map| map.node(node).is_none())
-            .await
+        self.membership.change_until(leave).await?;
+        self.membership.wait_for(|map| map.next_step(Some(node))).await
     }
 
     /// Waits until every partition has all its copies on their intended nodes. After you have added a node or replaced a disk, await this
@@ -242,7 +238,7 @@ impl Cluster {
     /// # Errors
     /// Fails if this node's disk fails.
     pub async fn settled(&self) -> io::Result<()> {
-        self.membership.wait_until("new copies to catch up", map::Map::is_settled).await
+        self.membership.wait_for(|map| map.next_step(None)).await
     }
 }
 

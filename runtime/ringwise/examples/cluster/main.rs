@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cluster 127.0.0.1:6379 data                               # one durable node
-//! export CLUSTER_KEY=a-long-and-secret-key                  # or three, with the nodes 0, 1 and 2:
+//! export CLUSTER_KEY=$(head -c 32 /dev/urandom | base64)    # or three, with the nodes 0, 1 and 2:
 //! cluster 127.0.0.1:6380 data0 0 127.0.0.1:7000,127.0.0.1:7001,127.0.0.1:7002
 //! ```
 //!

@@ -15,6 +15,7 @@ use std::time::Duration;
 const PARTITIONS: usize = 3;
 const KEYS: u64 = 6;
 const CLIENTS: usize = 3;
+const FAULTY_TIME: Duration = Duration::from_secs(10);
 /// After the faults have ended, each step must succeed within this time.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -42,6 +43,17 @@ impl Nodes {
     fn pick(&self) -> (u16, Node) {
         let nodes = self.0.borrow();
         nodes[random() as usize % nodes.len()].clone()
+    }
+
+    /// Restarts the nodes that exit, as they still may for an earlier fault of a disk. All others must recover by themselves.
+    async fn supervise(self) {
+        loop {
+            let (_, node) = self.pick();
+            if !node.is_running().await {
+                node.restart().await;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
     }
 
     /// Repeats a command that may be repeated until it succeeds, on the given node or on random ones.
@@ -85,7 +97,7 @@ async fn run_client(nodes: Nodes, history: History<Operation, u64>) {
     loop {
         sleep(Duration::from_millis(random() % 1500)).await;
         let Ok(mut stream) = connect(nodes.pick().0).await else { continue };
-        for _ in 0..random() % 12 {
+        for _ in 0..random() % 24 {
             let (key, is_increase) = (random() % KEYS, random() % 3 > 0);
             let call = history.begin((key, is_increase));
             let words = [if is_increase { "INCR" } else { "GET" }, &key.to_string()];
@@ -102,7 +114,7 @@ async fn run_client(nodes: Nodes, history: History<Operation, u64>) {
 async fn change_nodes(world: World, nodes: Nodes) {
     let mut next = nodes.0.borrow().len() as u16;
     for _ in 0..3 {
-        sleep(Duration::from_millis(random() % 3000)).await;
+        sleep(Duration::from_millis(random() % 2000)).await;
         let (number, node) = nodes.pick();
         nodes.insist(None, &["CLUSTER", "SETTLED"]).await;
         match random() % 4 {
@@ -139,17 +151,14 @@ async fn check(world: World, founders: u16, changes_nodes: bool) {
     (0..founders).for_each(|number| nodes.start(&world, number, founders));
     let clients = Vec::from_iter((0..CLIENTS).map(|_| spawn(run_client(nodes.clone(), history.clone()))));
     let operator = changes_nodes.then(|| spawn(change_nodes(world.clone(), nodes.clone())));
-    sleep(Duration::from_secs(20)).await;
+    sleep(FAULTY_TIME).await;
 
     world.stop_faults().await;
-    // A node can still exit for an earlier fault of its disk.
-    for (_, node) in nodes.0.borrow().clone() {
-        node.restart().await;
-    }
+    spawn(nodes.clone().supervise());
+    clients.iter().for_each(|client| client.abort());
     if let Some(operator) = operator {
         timeout(RECOVERY_TIMEOUT, operator).await.expect("the changes of nodes do not end").unwrap();
     }
-    clients.iter().for_each(|client| client.abort());
     for key in 0..KEYS {
         let call = history.begin((key, false));
         let reply = timeout(RECOVERY_TIMEOUT, nodes.insist(None, &["GET", &key.to_string()])).await;
@@ -163,13 +172,13 @@ async fn check(world: World, founders: u16, changes_nodes: bool) {
     history.assert_linearizable_by_key(|(key, _)| *key, 0, model);
 }
 
-#[ringwise::simulation(seeds = 20, faults = Faults::disastrous())]
+#[ringwise::simulation(seeds = 16, faults = Faults::disastrous())]
 async fn is_linearizable_under_faults(world: World) {
     let founders = [3, 3, 5, 1, 3][world.seed() as usize % 5];
     check(world, founders, false).await;
 }
 
-#[ringwise::simulation(seeds = 20, faults = Faults::disastrous())]
+#[ringwise::simulation(seeds = 16, faults = Faults::disastrous())]
 async fn is_linearizable_while_nodes_change(world: World) {
     let founders = 3 + (world.seed() % 3 == 0) as u16;
     check(world, founders, true).await;

@@ -9,6 +9,7 @@ use std::{fmt, io};
 
 /// The maximum number of nodes in a cluster. Every core keeps a link to each of them.
 pub const NODES_MAX: usize = 100;
+const COPIES_MAX: u8 = 7;
 /// A replica's clock advances in ticks, of which the failure timeout has this many.
 const TICKS_PER_FAILURE_TIMEOUT: u32 = 20;
 const FAILURE_TIMEOUT_MIN: Duration = Duration::from_millis(20);
@@ -21,7 +22,8 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// use ringwise::cluster::Config;
 ///
 /// let alone = Config::new("data");
-/// let second_of_three = Config::new("data").nodes(1, ["a:7000", "b:7000", "c:7000"], "a long and secret key");
+/// # let key = [7; 32];
+/// let second_of_three = Config::new("data").nodes(1, ["a:7000", "b:7000", "c:7000"], key);
 /// ```
 #[derive(Clone)]
 #[must_use]
@@ -56,7 +58,7 @@ impl Config {
     /// Makes this the node with the number `node` in a cluster.
     ///
     /// `addresses` has the `host:port` at which each node listens for the others, and a node's number is its position, from 0. Leave an
-    /// empty string in the place of a node that was removed. `key` is a secret of at least 16 bytes that all nodes share.
+    /// empty string in the place of a node that was removed. `key` is a random secret of at least 16 bytes that all nodes share.
     pub fn nodes(
         self,
         node: u16,
@@ -72,7 +74,7 @@ impl Config {
         Self { listen: Some(address.into()), ..self }
     }
 
-    /// Sets how many nodes keep each partition of a new set. The default is 3, which tolerates one failed node, and 5 tolerate two.
+    /// Sets how many nodes keep each partition of a new set. The default is 3, which tolerates one failed node, 5 tolerate two, and the maximum is 7.
     /// A smaller cluster has a copy on each node. A set keeps the number with which it was created.
     pub fn copies(self, copies: u8) -> Self {
         Self { copies, ..self }
@@ -96,8 +98,11 @@ impl Config {
     }
 
     pub(super) fn check(&self) -> io::Result<()> {
-        if self.copies == 0 {
-            return Err(invalid_input("a partition needs at least one copy"));
+        if !(1..=COPIES_MAX).contains(&self.copies) {
+            return Err(invalid_input(format!(
+                "a partition must have 1 to {COPIES_MAX} copies, not {}",
+                self.copies
+            )));
         }
         if self.addresses.len() >= usize::from(u16::MAX) || self.listed().count() > NODES_MAX {
             return Err(invalid_input(format!("a cluster has at most {NODES_MAX} nodes")));
@@ -134,7 +139,8 @@ impl Config {
         self.listed().any(|(node, _)| node != self.node)
     }
 
-    /// A node without peers does not listen. No node can therefore join it, and its settings never found a second cluster.
+    /// A node without peers does not listen. It must therefore list its peers before they can join, and then asks them after a loss
+    /// of its disk, instead of founding a second cluster.
     pub(super) fn listen_address(&self) -> Option<&str> {
         self.listen.as_deref().or(self.address_of(self.node)).filter(|_| self.has_peers())
     }

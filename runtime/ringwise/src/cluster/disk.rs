@@ -5,7 +5,7 @@
 
 use super::config::Config;
 use super::encoding::{Fields, Value as _, encode};
-use super::error::{invalid_data, invalid_input};
+use super::error::{damaged, invalid_input};
 use super::log;
 use super::map::Map;
 use crate::fs::{self, File, OpenOptions};
@@ -161,12 +161,6 @@ fn parse(bytes: &[u8]) -> io::Result<Record> {
         _ => None,
     };
     record.ok_or_else(|| damaged("the file `node` is damaged"))
-}
-
-fn damaged(problem: &str) -> io::Error {
-    invalid_data(format!(
-        "{problem}; if the other nodes have all data, start this one with an empty directory"
-    ))
 }
 
 async fn remove_if_exists(directory: &Path) -> io::Result<()> {

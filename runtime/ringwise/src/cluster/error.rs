@@ -63,6 +63,12 @@ pub(super) fn invalid_data(message: impl fmt::Display) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, message.to_string())
 }
 
+pub(super) fn damaged(problem: &str) -> io::Error {
+    invalid_data(format!(
+        "{problem}; if the other nodes have all data, start this one with an empty directory"
+    ))
+}
+
 /// Ends the process with a message. The other nodes continue without this one.
 pub(super) fn stop_node(why: impl fmt::Display) {
     LocalCore::current().queue(Operation::Fail(format!("this node cannot continue: {why}")));

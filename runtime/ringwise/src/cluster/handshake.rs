@@ -58,14 +58,18 @@ impl Credentials {
             End::Dialler => (End::Acceptor, &ours, &theirs),
             End::Acceptor => (End::Dialler, &theirs, &ours),
         };
-        stream.write_all(&self.key.proof(end, dialler, acceptor)).await?;
-        let mut proof = [0; PROOF];
-        stream.read_exact(&mut proof).await?;
-        if !self.key.is_proved(other_end, dialler, acceptor, &proof) {
-            return Err(invalid_data("the other node has a different key: give all nodes the same one"));
+        // The acceptor gives its proof only to a node that knows the key, because a proof allows guessing the key offline.
+        let (own_proof, mut proof) = (self.key.proof(end, dialler, acceptor), [0; PROOF]);
+        if end == End::Dialler {
+            stream.write_all(&own_proof).await?;
         }
-        if theirs.node == self.node {
-            return Err(invalid_data(format!("both ends are node {}: check the lists of nodes", self.node)));
+        stream.read_exact(&mut proof).await?;
+        let is_proved = self.key.is_proved(other_end, dialler, acceptor, &proof);
+        if end == End::Acceptor {
+            stream.write_all(if is_proved { &own_proof } else { &[0; PROOF] }).await?;
+        }
+        if !is_proved {
+            return Err(invalid_data("the other node has a different key: give all nodes the same one"));
         }
         Ok(theirs)
     }

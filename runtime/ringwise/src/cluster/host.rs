@@ -6,13 +6,13 @@
 mod snapshots;
 
 use super::disk::Record;
-use super::error::{spawn_vital, stop_node};
+use super::error::spawn_vital;
 use super::link::Responder;
 use super::links::Links;
 use super::log::{Log, Stored};
 use super::map::{MAP_SET, Settled};
 use super::message::{Answer, Head, Kind};
-use super::placement::{Copy, Placement, Status};
+use super::placement::{PartitionCopy, Placement, Status};
 use super::replica::{Replica, Shared};
 use super::store::{State, Store};
 use crate::sync::{Notify, mpsc, watch};
@@ -46,6 +46,8 @@ pub(super) struct Host<T> {
     replicas: RefCell<BTreeMap<u16, Box<Replica<T>>>>,
     dirty: RefCell<BTreeSet<u16>>,
     has_dirty: Notify,
+    /// It stays set after an error or a panic.
+    is_driving: Cell<bool>,
     /// The copies with records that are not durable.
     unsynced: RefCell<BTreeSet<u16>>,
     has_unsynced: Notify,
@@ -79,6 +81,7 @@ impl<T: State> Host<T> {
             replicas: RefCell::default(),
             dirty: RefCell::default(),
             has_dirty: Notify::new(),
+            is_driving: Cell::new(false),
             unsynced: RefCell::default(),
             has_unsynced: Notify::new(),
             is_ticking: Cell::new(false),
@@ -87,8 +90,7 @@ impl<T: State> Host<T> {
             has_driven: Notify::new(),
         });
         let record = host.settings.records.borrow().clone();
-        host.place(&record, stored)?;
-        host.drive_dirty()?;
+        host.place(&record, stored).await?;
         Ok(Some(host))
     }
 
@@ -116,6 +118,16 @@ impl<T: State> Host<T> {
             change(self.replicas.borrow_mut().get_mut(&partition).filter(|replica| replica.id == id)?);
         self.mark_dirty(partition);
         Some(result)
+    }
+
+    /// Wakes a quiet copy. If the leader's core hangs although its link is up, only that copy's timeout notices it.
+    pub(super) fn wake(&self, partition: u16) {
+        if let Some(replica) =
+            self.replicas.borrow_mut().get_mut(&partition).filter(|replica| replica.is_quiet())
+        {
+            replica.wake();
+            self.mark_dirty(partition);
+        }
     }
 
     fn mark_dirty(&self, partition: u16) {
@@ -163,46 +175,55 @@ impl<T: State> Host<T> {
         let mut records = self.settings.records.clone();
         loop {
             let record = records.borrow_and_update().clone();
-            self.place(&record, BTreeMap::new())?;
+            self.place(&record, BTreeMap::new()).await?;
             let Ok(()) = records.changed().await else { return Ok(()) };
         }
     }
 
     /// Starts the copies that the map gives to this node's disk, and drops the others. The next compaction removes their records.
-    fn place(&self, record: &Record, mut stored: BTreeMap<u16, Stored<Store<T>>>) -> io::Result<()> {
-        let (node, is_founded) = (self.shared.links.config.node, record.map.cluster != 0);
-        let founders = (self.settings.name == MAP_SET).then_some(&record.founders[..]);
-        let has_disk = record.map.node(node).is_some_and(|node| node.disk == record.disk);
+    async fn place(&self, record: &Record, mut stored: BTreeMap<u16, Stored<Store<T>>>) -> io::Result<()> {
         let placements = match record.map.set(&self.settings.name) {
             Some(set) => &set.partitions[..],
-            None if is_founded => &[record.map.own_placement()],
+            None if record.map.cluster != 0 => &[record.map.own_placement()],
             None => &[placement_of_founders(&record.founders)],
         };
-        let mut replicas = self.replicas.borrow_mut();
-        for ((partition, placement), _) in
-            (0..).zip(placements).zip(&self.settings.owners).filter(|it| *it.1 == current_core())
-        {
-            let own = placement.running().find(|copy| copy.node == node && has_disk).map(|copy| copy.id);
-            let id = founders.map_or(own, |_| Some(node));
-            if replicas.get(&partition).map(|replica| replica.id) != id {
-                replicas.remove(&partition).into_iter().for_each(|replica| discard(replica.store));
-                let start = |id| {
-                    Replica::start(
-                        self.shared.clone(),
-                        (partition, id),
-                        placement,
-                        founders,
-                        stored.remove(&partition),
-                    )
-                };
-                replicas.extend(id.map(start).transpose()?.map(|replica| (partition, Box::new(replica))));
+        for ((partition, placement), owner) in (0..).zip(placements).zip(&self.settings.owners) {
+            let is_known = self.placements.borrow().get(&partition) == Some(placement);
+            if *owner == current_core() && (!is_known || self.settings.name == MAP_SET) {
+                self.place_partition(partition, placement, record, stored.remove(&partition))?;
+                self.drive_now(partition)?;
+                // A copy that starts applies its whole log.
+                yield_now().await;
             }
-            if let Some(replica) = replicas.get_mut(&partition) {
-                replica.set_placement(placement, is_founded);
-                self.mark_dirty(partition);
-            }
-            self.placements.borrow_mut().insert(partition, placement.clone());
         }
+        Ok(())
+    }
+
+    fn place_partition(
+        &self,
+        partition: u16,
+        placement: &Placement,
+        record: &Record,
+        stored: Option<Stored<Store<T>>>,
+    ) -> io::Result<()> {
+        let node = self.shared.links.config.node;
+        let founders = (self.settings.name == MAP_SET).then_some(&record.founders[..]);
+        let has_disk = record.map.node(node).is_some_and(|node| node.disk == record.disk);
+        let own = placement.running().find(|copy| copy.node == node && has_disk).map(|copy| copy.id);
+        let id = founders.map_or(own, |_| Some(node));
+        let mut replicas = self.replicas.borrow_mut();
+        if replicas.get(&partition).map(|replica| replica.id) != id {
+            replicas.remove(&partition).into_iter().for_each(|replica| discard(replica.store));
+            if let Some(id) = id {
+                let replica =
+                    Replica::start(self.shared.clone(), (partition, id), placement, founders, stored)?;
+                replicas.insert(partition, Box::new(replica));
+            }
+        }
+        if let Some(replica) = replicas.get_mut(&partition) {
+            replica.set_placement(placement, record.map.cluster != 0);
+        }
+        self.placements.borrow_mut().insert(partition, placement.clone());
         Ok(())
     }
 
@@ -217,6 +238,10 @@ impl<T: State> Host<T> {
     }
 
     fn drive_dirty(&self) -> io::Result<()> {
+        // The process ends only after this turn. Until then, no task may take a snapshot of a copy that has lost effects.
+        if self.is_driving.replace(true) {
+            return Err(io::Error::other(format!("a copy of the set {} has failed", self.settings.name)));
+        }
         let (mut replicas, mut unsynced) = (self.replicas.borrow_mut(), self.unsynced.borrow_mut());
         let durable = self.shared.log.wal.durable();
         for partition in self.dirty.take() {
@@ -235,6 +260,7 @@ impl<T: State> Host<T> {
         }
         self.snapshots.check(&self.shared.log);
         self.has_driven.notify_one();
+        self.is_driving.set(false);
         Ok(())
     }
 
@@ -271,7 +297,7 @@ impl<T: State> Host<T> {
             {
                 if replica.tick() {
                     let (set, placement) = (self.settings.name.clone(), replica.placement.clone());
-                    // A report that finds no room is repeated at the next tick.
+                    // A report that finds no room is repeated later.
                     let _ = self.settings.reports.try_send(Settled { set, partition: *partition, placement });
                 }
                 self.start_transfer(replica);
@@ -282,15 +308,17 @@ impl<T: State> Host<T> {
     }
 
     /// Carries out a copy's effects at once, because a snapshot must not begin or end between them.
-    fn drive_now(&self, partition: u16) {
+    fn drive_now(&self, partition: u16) -> io::Result<()> {
         self.dirty.borrow_mut().insert(partition);
-        self.drive_dirty().unwrap_or_else(stop_node);
+        self.drive_dirty()
     }
 }
 
 fn placement_of_founders(founders: &[u16]) -> Placement {
-    let copies =
-        founders.iter().map(|node| Copy { id: *node, node: *node, status: Status::Voting }).collect();
+    let copies = founders
+        .iter()
+        .map(|node| PartitionCopy { id: *node, node: *node, status: Status::Voting })
+        .collect();
     Placement { copies, ..Placement::default() }
 }
 

@@ -20,11 +20,15 @@ use std::rc::Rc;
 
 const HEADER_BYTES: usize = 16;
 const LENGTH_BITS: u32 = 24;
-/// Further calls wait while a link has this many without a reply. That includes calls whose callers have given up.
+/// Further calls on a channel wait while this many of its calls, or this many bytes, have no reply. That includes calls whose callers have
+/// given up. Each channel has its own bounds, so that a slow one blocks no other.
 const CALLS_MAX: usize = 4096;
-/// Calls wait, and messages are dropped, while this many bytes are unsent.
-const UNSENT_BYTES_HIGH: usize = 16 << 20;
-/// Replies cannot wait. The link is closed if they make the unsent bytes exceed this bound.
+const CALL_BYTES_MAX: usize = 8 << 20;
+/// Calls and large replies wait while this many bytes are unsent, so that they delay heartbeats only briefly.
+const CONGESTED_BYTES: usize = 2 << 20;
+/// Messages are dropped while this many bytes are unsent.
+const DROPPING_BYTES: usize = 64 << 20;
+/// The replies to writes cannot wait. The link is closed if they make the unsent bytes exceed this bound.
 const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// A link keeps buffers of at most this size between two writes.
 const SPARE_BYTES_MAX: usize = 1 << 20;
@@ -67,7 +71,8 @@ pub(super) struct Link {
     /// Whether the unsent frames are already a whole turn's batch.
     is_urgent: Cell<bool>,
     has_output: Notify,
-    calls: RefCell<BTreeMap<u32, Sender<Outcome>>>,
+    calls: RefCell<BTreeMap<u32, Call>>,
+    loads: RefCell<BTreeMap<u64, Load>>,
     last_call: Cell<u32>,
     /// Notified when this link, which was full, may have room.
     room: Rc<Notify>,
@@ -75,6 +80,25 @@ pub(super) struct Link {
     is_closed: Cell<bool>,
     has_sent: Cell<bool>,
     silent_ticks: Cell<u32>,
+}
+
+struct Call {
+    caller: Sender<Outcome>,
+    channel: u64,
+    bytes: usize,
+}
+
+/// The unanswered calls of one channel.
+#[derive(Default)]
+struct Load {
+    calls: usize,
+    bytes: usize,
+}
+
+impl Load {
+    fn is_full(&self) -> bool {
+        self.calls >= CALLS_MAX || self.bytes >= CALL_BYTES_MAX
+    }
 }
 
 /// Answers one call. If it is dropped instead, the caller gets [`Error::Failed`].
@@ -90,15 +114,18 @@ impl Link {
         Rc::new(Self { room, ..Self::default() })
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        !self.is_closed.get()
-            && self.calls.borrow().len() < CALLS_MAX
-            && self.unsent.borrow().len() < UNSENT_BYTES_HIGH
+    pub(super) fn has_room(&self, channel: u64) -> bool {
+        let is_full = self.loads.borrow().get(&channel).is_some_and(Load::is_full);
+        !self.is_closed.get() && !is_full && !self.is_congested()
+    }
+
+    fn is_congested(&self) -> bool {
+        self.unsent.borrow().len() >= CONGESTED_BYTES
     }
 
     /// Sends a message that may be lost, as soon as the calling task waits.
     pub(super) fn send(&self, channel: u64, parts: &[&[u8]]) {
-        if self.unsent.borrow().len() < UNSENT_BYTES_HIGH {
+        if self.unsent.borrow().len() < DROPPING_BYTES {
             self.is_urgent.set(true);
             self.push(Kind::Message, 0, channel, parts);
         }
@@ -112,7 +139,10 @@ impl Link {
         while calls.contains_key(&self.last_call.get()) {
             self.last_call.update(|call| call.wrapping_add(1));
         }
-        calls.insert(self.last_call.get(), sender);
+        calls.insert(self.last_call.get(), Call { caller: sender, channel, bytes: body.len() });
+        let mut loads = self.loads.borrow_mut();
+        let load = loads.entry(channel).or_default();
+        *load = Load { calls: load.calls + 1, bytes: load.bytes + body.len() };
         self.push(Kind::Call, self.last_call.get(), channel, &[body]);
         reply
     }
@@ -179,7 +209,10 @@ impl Link {
                     yield_now().await;
                 }
                 self.is_urgent.set(false);
-                let output = self.change_room(|| match &mut *encryption.borrow_mut() {
+                if self.is_congested() {
+                    self.room.notify_waiters();
+                }
+                let output = match &mut *encryption.borrow_mut() {
                     (Some(tls), records) => {
                         let mut unsent = self.unsent.borrow_mut();
                         let encrypted = tls.encrypt(&unsent, records);
@@ -188,7 +221,7 @@ impl Link {
                         encrypted.map(|()| take(records))
                     }
                     (None, _) => Ok(self.unsent.take()),
-                });
+                };
                 let Ok(output) = output else { return };
                 if writer.write_owned(output).await.is_err() {
                     return;
@@ -200,15 +233,19 @@ impl Link {
         stream.abort();
         self.close();
         self.unsent.take();
-        self.calls.take().into_values().for_each(|call| call.send(Err(Error::Unknown)));
+        self.calls.take().into_values().for_each(|call| call.caller.send(Err(Error::Unknown)));
         ended.unwrap_or(Ok(()))
     }
 
-    fn change_room<R>(&self, change: impl FnOnce() -> R) -> R {
-        if !self.has_room() {
+    fn finish_call(&self, call: u32, outcome: Outcome) {
+        let Some(Call { caller, channel, bytes }) = self.calls.borrow_mut().remove(&call) else { return };
+        let mut loads = self.loads.borrow_mut();
+        let load = loads.entry(channel).or_default();
+        if load.is_full() {
             self.room.notify_waiters();
         }
-        change()
+        *load = Load { calls: load.calls - 1, bytes: load.bytes - bytes };
+        caller.send(outcome);
     }
 
     /// Handles the complete frames, and returns their size.
@@ -223,8 +260,7 @@ impl Link {
                     deliver(channel, body, Some(Responder(Some(Caller::Remote(self.clone(), call)))))
                 }
                 kind @ (Kind::Reply | Kind::Refusal | Kind::Failure) => {
-                    let caller = self.change_room(|| self.calls.borrow_mut().remove(&call));
-                    caller.into_iter().for_each(|caller| caller.send(kind.outcome(&[body])));
+                    self.finish_call(call, kind.outcome(&[body]));
                 }
             }
         }
@@ -244,6 +280,20 @@ impl Responder {
     pub(super) fn local() -> (Self, Receiver<Outcome>) {
         let (sender, outcome) = oneshot::channel();
         (Self(Some(Caller::Local(sender))), outcome)
+    }
+
+    /// Returns whether the caller's link has too much unsent data, so that a large reply should be avoided.
+    pub(super) fn is_congested(&self) -> bool {
+        matches!(&self.0, Some(Caller::Remote(link, _)) if link.is_congested())
+    }
+
+    /// Waits until the link is not congested, or has failed.
+    pub(super) async fn wait_for_room(&self) {
+        while let Some(Caller::Remote(link, _)) = &self.0
+            && link.is_congested()
+        {
+            link.room.notified().await;
+        }
     }
 
     pub(super) fn reply(mut self, parts: &[&[u8]]) {

@@ -20,6 +20,7 @@ use machine::{CoreId, TlsRole};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use wire::cluster_auth::End;
@@ -104,19 +105,26 @@ impl Links {
         if node < self.config.node { accepted.or(dialled) } else { dialled.or(accepted) }.cloned()
     }
 
+    /// Waits until a call of this node can be made at once. Returns false if the deadline passes first.
+    pub(super) async fn wait_for_room(&self, node: u16, channel: u64, deadline: Instant) -> bool {
+        while node != self.config.node && !self.to(node).is_some_and(|link| link.has_room(channel)) {
+            if timeout_at(deadline, self.room.notified()).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Makes one call of any node, including this one. It waits for a link with room, and is never repeated.
     pub(super) async fn call(&self, node: u16, channel: u64, body: &[u8], deadline: Instant) -> Outcome {
-        let reply = loop {
-            if node == self.config.node {
-                let (responder, reply) = Responder::local();
-                self.deliver(node, channel, body, Some(responder));
-                break reply;
-            }
-            match self.to(node).filter(|link| link.has_room()) {
-                Some(link) => break link.call(channel, body),
-                None => timeout_at(deadline, self.room.notified()).await.map_err(|_| Error::Unavailable)?,
-            }
-        };
+        if !self.wait_for_room(node, channel, deadline).await {
+            return Err(Error::Unavailable);
+        }
+        let reply = self.to(node).map(|link| link.call(channel, body)).unwrap_or_else(|| {
+            let (responder, reply) = Responder::local();
+            self.deliver(node, channel, body, Some(responder));
+            reply
+        });
         timeout_at(deadline, reply).await.unwrap_or(Err(Error::Unknown))
     }
 
@@ -161,6 +169,18 @@ impl Links {
         }
     }
 
+    /// Returns whether another process answers at this address with this node's number. `port` is the one at which this node listens.
+    pub(super) async fn has_twin_at(&self, address: &str, port: u16) -> bool {
+        let Some(credentials) = &self.credentials else { return false };
+        let probe = async {
+            let mut stream = TcpStream::connect(address).await?;
+            let is_this_process = stream.peer_addr()? == SocketAddr::new(stream.local_addr()?.ip(), port);
+            Ok(!is_this_process
+                && credentials.authenticate(&mut stream, End::Dialler).await?.node == self.config.node)
+        };
+        self.within_handshake_timeout(probe).await.unwrap_or(false)
+    }
+
     fn next_address(&self, node: u16, failures: usize) -> Option<String> {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.get_mut(&node)?;
@@ -183,7 +203,9 @@ impl Links {
             spawn(async move {
                 let hello =
                     links.within_handshake_timeout(credentials.authenticate(&mut stream, End::Acceptor));
-                let Ok(theirs) = hello.await else { return };
+                let Some(theirs) = hello.await.ok().filter(|theirs| theirs.node != links.config.node) else {
+                    return;
+                };
                 drop(permit);
                 stream.move_to(CoreId(theirs.core % cores().count() as u16), async move |stream| {
                     let links = Self::local().expect("every core has links before the port is served");

@@ -2,10 +2,10 @@
 //!
 //! A record has the format version, its [`Kind`], a partition and the ID of a copy. The records of a snapshot lie between other records,
 //! and the snapshot counts only once its end is there. It then replaces everything that its copy has logged before it.
-//! No record refers to a position, so the records can be [divided anew](divide) among another number of cores.
+//! No record refers to a position, so the records can be [redistributed](divide) among another number of cores.
 
 use super::encoding::Fields;
-use super::error::{invalid_data, stop_node};
+use super::error::{damaged, invalid_data, stop_node};
 use super::store::{Loader, Purpose, State, Store};
 use crate::wal::{Options, Wal};
 use machine::{CoreId, LogPosition};
@@ -70,7 +70,7 @@ impl Log {
         let options =
             Options::default().unsynced_bytes_max(u64::MAX).segment_bytes((log_bytes / 2).min(32 << 20));
         let path = path_of(directory, core);
-        Ok(Self { wal: options.open(&path).await?, path })
+        Ok(Self { wal: options.open(&path).await.map_err(with_own_advice)?, path })
     }
 
     /// Returns the position after the record. If the log has failed, the node stops, and that position never becomes durable.
@@ -89,8 +89,8 @@ impl Log {
     pub(super) async fn recover<T: State>(&self) -> io::Result<BTreeMap<u16, Stored<Store<T>>>> {
         let mut partitions = BTreeMap::<u16, Recovery<T>>::new();
         let mut reader = self.wal.read(self.wal.start());
-        while let Some((position, record)) = reader.next().await? {
-            let (kind, partition, id, body) = self.parse(&record)?;
+        while let Some((position, record)) = reader.next().await.map_err(with_own_advice)? {
+            let (kind, partition, id, body) = self.parse(record)?;
             partitions.entry(partition).or_default().replay(position, kind, id, body).ok_or_else(|| {
                 invalid_data(format!("{:?} has a state that is not of this program's type", self.path))
             })?;
@@ -151,6 +151,13 @@ impl<T: State> Recovery<T> {
     }
 }
 
+/// The log's own advice is to restore a backup, which would make a copy forget its votes.
+fn with_own_advice(error: io::Error) -> io::Error {
+    let message = error.to_string();
+    let problem = message.rsplit_once(';').map_or(&*message, |(problem, _advice)| problem);
+    if error.kind() == io::ErrorKind::InvalidData { damaged(problem) } else { error }
+}
+
 pub(super) fn path_of(directory: &Path, core: CoreId) -> PathBuf {
     directory.join(format!("core-{}", core.0))
 }
@@ -172,11 +179,11 @@ pub(super) async fn divide(
     for core in old_cores {
         let source = Log::open(old, *core, log_bytes).await?;
         let mut reader = source.wal.read(source.wal.start());
-        while let Some((_, record)) = reader.next().await? {
-            let owner = owners.get(usize::from(source.parse(&record)?.1));
+        while let Some((_, record)) = reader.next().await.map_err(with_own_advice)? {
+            let owner = owners.get(usize::from(source.parse(record)?.1));
             let log = &logs
                 [owner.ok_or_else(|| invalid_data(format!("{:?} has an unknown partition", source.path)))?];
-            log.wal.append(&record)?;
+            log.wal.append(record)?;
             if log.unsynced_bytes() >= DIVIDED_BYTES_MAX {
                 log.wal.sync().await?;
             }

@@ -5,7 +5,7 @@
 
 use super::config::NODES_MAX;
 use super::error::invalid_input;
-use super::placement::{Copy, Placement, Status, place};
+use super::placement::{PartitionCopy, Placement, Status, place};
 use super::store::State;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::io;
@@ -78,7 +78,7 @@ impl State for Map {
         if cluster != 0 && cluster != self.cluster {
             return None;
         }
-        self.version += 1;
+        let before = self.clone();
         match change {
             Change::Join { node, replaces, founders } => self.join(node, replaces, founders),
             Change::Leave(number) => {
@@ -95,6 +95,7 @@ impl State for Map {
             }
             Change::Settle(reports) => reports.into_iter().for_each(|report| self.settle(report)),
         }
+        self.version += u64::from(*self != before);
         None
     }
 
@@ -127,6 +128,22 @@ impl Map {
         self.version > other.version && (other.cluster == 0 || other.cluster == self.cluster)
     }
 
+    /// Logs how the nodes differ from those of an earlier map.
+    pub(super) fn log_changes(&self, earlier: &Self) {
+        for node in self.nodes.iter().filter(|node| node.disk != NO_DISK) {
+            let event = match earlier.node(node.number).filter(|old| old.disk != NO_DISK) {
+                None => "has joined",
+                Some(old) if old.disk != node.disk => "has a new disk",
+                Some(old) if old.is_leaving != node.is_leaving => "is leaving",
+                Some(_) => continue,
+            };
+            log::info!("node {} at {:?} {event}", node.number, node.address);
+        }
+        for node in earlier.nodes.iter().filter(|node| self.node(node.number).is_none()) {
+            log::info!("node {} has been removed, and can be switched off", node.number);
+        }
+    }
+
     pub(super) fn free_partitions(&self) -> usize {
         PARTITIONS_MAX - self.sets.iter().map(|set| set.partitions.len()).sum::<usize>()
     }
@@ -143,9 +160,27 @@ impl Map {
         self.sets.iter().find(|set| set.name == name)
     }
 
-    pub(super) fn is_settled(&self) -> bool {
-        self.nodes.iter().all(|node| !node.is_leaving && node.disk != NO_DISK)
-            && self.sets.iter().flat_map(|set| &set.partitions).all(Placement::is_settled)
+    /// Describes one thing that has yet to happen before all copies are in place, or before those of one node are gone.
+    pub(super) fn next_step(&self, of_node: Option<u16>) -> Option<String> {
+        let is_meant = |node: u16| of_node.is_none_or(|meant| meant == node);
+        let mut placements =
+            self.sets.iter().flat_map(|set| set.partitions.iter().enumerate().map(move |it| (set, it)));
+        let is_moving = |placement: &Placement| {
+            !placement.is_settled() && placement.copies.iter().any(|copy| is_meant(copy.node))
+        };
+        if let Some((Set { name, .. }, (partition, placement))) =
+            placements.find(|(_, (_, placement))| is_moving(placement))
+        {
+            let nodes = Vec::from_iter(placement.running().map(|copy| copy.node));
+            return Some(format!(
+                "partition {partition} of the set {name} to move, which needs that set open on the nodes {nodes:?}"
+            ));
+        }
+        let node = self
+            .nodes
+            .iter()
+            .find(|node| is_meant(node.number) && (node.is_leaving || node.disk == NO_DISK))?;
+        Some(format!("node {} to {}", node.number, if node.is_leaving { "leave" } else { "join" }))
     }
 
     /// Returns the placement of the map itself, in which a copy's ID is its node. A node leaves it last, after all its other copies.
@@ -154,7 +189,11 @@ impl Map {
             || self.sets.iter().flat_map(|set| &set.partitions).flat_map(|placement| &placement.copies);
         let copy = |&Node { number, is_leaving, .. }: &Node| {
             let is_free = is_leaving && copies().all(|copy| copy.node != number);
-            Copy { id: number, node: number, status: if is_free { Status::Leaving } else { Status::Voting } }
+            PartitionCopy {
+                id: number,
+                node: number,
+                status: if is_free { Status::Leaving } else { Status::Voting },
+            }
         };
         Placement { copies: self.nodes.iter().map(copy).collect(), ..Placement::default() }
     }

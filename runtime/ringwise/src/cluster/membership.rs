@@ -7,11 +7,11 @@ use super::config::{Config, NODES_MAX};
 use super::disk::Record;
 use super::error::{invalid_input, spawn_vital};
 use super::host::Host;
-use super::keeper::Keeper;
 use super::links::Links;
 use super::map::{Change, MAP_SET, Map, NO_DISK, Node, Settled};
 use super::procedure::Procedure;
 use super::replicated::Replicated;
+use super::shared_disk::SharedDisk;
 use crate::logger::report_failure;
 use crate::net::TcpListener;
 use crate::shards::Sharded;
@@ -26,21 +26,25 @@ use std::sync::Arc;
 
 /// One change of the map has at most this many reports of leaders, and as many may wait.
 const REPORTS_MAX: usize = 1024;
+const MAJORITY: &str = "a majority of the cluster";
 /// A node that waits for others reports that at this interval.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
+
+/// Returns a node's list of the founders, and its map.
+type Describe = Procedure<(), (Vec<u16>, Map)>;
 
 #[derive(Clone)]
 pub(super) struct Membership {
     pub(super) config: Arc<Config>,
-    pub(super) keeper: Keeper,
+    pub(super) disk: SharedDisk,
     pub(super) reports: mpsc::Sender<Settled>,
     map: Replicated<Map>,
 }
 
 /// Pauses between the attempts of a wait that has no bound, and tells the operator about a long one.
-struct Patience(Instant);
+struct LongWait(Instant);
 
-impl Patience {
+impl LongWait {
     fn new() -> Self {
         Self(Instant::now() + WARNING_PERIOD)
     }
@@ -62,27 +66,47 @@ impl Membership {
     /// Returns once this node's disk belongs to a cluster.
     pub(super) async fn join(
         config: Arc<Config>,
-        keeper: Keeper,
+        disk: SharedDisk,
         links: &Sharded<Rc<Links>>,
         listener: Option<TcpListener>,
     ) -> io::Result<Self> {
-        let records = keeper.records.clone();
+        let records = disk.records.clone();
         let describe = async move |(): &()| {
             let record = records.borrow().clone();
             (record.founders.clone(), record.map.clone())
         };
         let describe = Procedure::serve(links, MAP_SET, 0, config.failure_timeout, describe).await?;
-        if let (Some(links), Some(listener)) = (Links::local(), listener) {
-            spawn(links.accept(listener));
+        let links = Links::local().expect("every core of a node has links");
+        let mut port = 0;
+        if let Some(listener) = listener {
+            port = listener.local_addr()?.port();
+            spawn(links.clone().accept(listener));
         }
-        if keeper.record().founders.is_empty() {
+        if disk.record().founders.is_empty() {
             let (founders, map) = discover(&config, &describe).await;
-            keeper.update(|record| (record.founders, record.map) = (founders, map)).await?;
+            if let Some(Node { number, address, .. }) = map.node(config.node)
+                && config.address_of(*number) != Some(address)
+                && links.has_twin_at(address, port).await
+            {
+                return Err(invalid_input(format!(
+                    "node {number} is already running at {address}: give this node a new number"
+                )));
+            }
+            disk.update(|record| (record.founders, record.map) = (founders, map)).await?;
+        }
+        if is_alone_among_peers(&config, &disk, &describe).await? {
+            let (config, disk) = (config.clone(), disk.clone());
+            spawn_vital(async move {
+                while is_alone_among_peers(&config, &disk, &describe).await? {
+                    sleep(config.failure_timeout).await;
+                }
+                Ok(())
+            });
         }
         let (reports, reported) = mpsc::channel(REPORTS_MAX);
         let map =
-            Replicated::open(keeper.prepare(MAP_SET, 0, [CoreId(0)].into(), reports.clone()).await?).await?;
-        let membership = Self { config, keeper, reports, map };
+            Replicated::open(disk.prepare(MAP_SET, 0, [CoreId(0)].into(), reports.clone()).await?).await?;
+        let membership = Self { config, disk, reports, map };
         let own = membership.clone();
         let start = membership.map.on_owner(0, async move |router| {
             spawn_vital(own.clone().follow(router.host.clone()));
@@ -96,40 +120,41 @@ impl Membership {
     /// Repeats the change that `next` returns for the latest map, until it returns none.
     pub(super) async fn change_until(
         &self,
-        awaited: &str,
         next: impl Fn(&Record) -> io::Result<Option<Change>>,
     ) -> io::Result<()> {
-        let mut patience = Patience::new();
-        let mut change = next(&self.keeper.record())?;
+        let mut wait = LongWait::new();
+        let mut change = next(&self.disk.record())?;
         while let Some(wanted) = change {
             self.propose(wanted).await?;
-            change = next(&self.keeper.record())?;
+            change = next(&self.disk.record())?;
             if change.is_some() {
-                patience.pause(&self.config, awaited).await;
+                wait.pause(&self.config, MAJORITY).await;
             }
         }
         Ok(())
     }
 
-    /// Waits until a map that is read after this call meets a condition.
-    pub(super) async fn wait_until(&self, awaited: &str, condition: impl Fn(&Map) -> bool) -> io::Result<()> {
-        let mut patience = Patience::new();
-        while !(self.refresh().await? && condition(&self.keeper.record().map)) {
-            patience.pause(&self.config, awaited).await;
+    /// Reads the map until `awaited` finds nothing in it to wait for.
+    pub(super) async fn wait_for(&self, awaited: impl Fn(&Map) -> Option<String>) -> io::Result<()> {
+        let mut wait = LongWait::new();
+        loop {
+            let awaited =
+                if self.refresh().await? { awaited(&self.disk.record().map) } else { Some(MAJORITY.into()) };
+            let Some(awaited) = awaited else { return Ok(()) };
+            wait.pause(&self.config, &awaited).await;
         }
-        Ok(())
     }
 
     /// The map shows afterwards whether the change has been made.
     async fn propose(&self, change: Change) -> io::Result<()> {
-        let _ = self.map.write("", (self.keeper.record().map.cluster, change)).await;
+        let _ = self.map.write("", (self.disk.record().map.cluster, change)).await;
         self.refresh().await.map(drop)
     }
 
     /// Reads the current map. Returns false if no majority has answered.
     async fn refresh(&self) -> io::Result<bool> {
         let Ok(Some(map)) = self.map.read("", ()).await else { return Ok(false) };
-        self.keeper.adopt(map).await.map(|()| true)
+        self.disk.adopt(map).await.map(|()| true)
     }
 
     /// Enters this node's disk and address into the map, and waits until the node votes on the map.
@@ -154,17 +179,17 @@ impl Membership {
                 founders,
             }))
         };
-        self.change_until("a majority of the cluster, in order to join it", join).await?;
-        let mut patience = Patience::new();
-        while !self.keeper.record().has_joined {
-            check_standing(config, &self.keeper.record())?;
+        self.change_until(join).await?;
+        let mut wait = LongWait::new();
+        while !self.disk.record().has_joined {
+            check_standing(config, &self.disk.record())?;
             let standing = self.map.on_owner(0, async move |router| {
                 router.host.inspect(0, |map| map.group.standing(NodeId(number)))
             });
             if standing.await? == Some(Standing::Voter) {
-                return self.keeper.update(|record| record.has_joined = true).await;
+                return self.disk.update(|record| record.has_joined = true).await;
             }
-            patience.pause(config, "the cluster to admit it as a voter").await;
+            wait.pause(config, "the cluster to admit it as a voter").await;
         }
         Ok(())
     }
@@ -174,7 +199,7 @@ impl Membership {
         let mut refresh_at = Instant::now();
         loop {
             let _ = timeout(self.config.failure_timeout, host.has_driven.notified()).await;
-            let record = self.keeper.record();
+            let record = self.disk.record();
             let own = record.map.node(self.config.node);
             if own.is_some() {
                 check_standing(&self.config, &record)?;
@@ -183,7 +208,7 @@ impl Membership {
                 host.inspect(0, |copy| copy.store.get(b"").filter(|map| map.succeeds(&record.map)).cloned());
             let has_leader = host.inspect(0, |copy| copy.leader()).flatten().is_some();
             if let Some(map) = newer.flatten() {
-                self.keeper.adopt(map).await?;
+                self.disk.adopt(map).await?;
             } else if (!has_leader || own.is_none_or(|node| node.is_leaving)) && Instant::now() >= refresh_at
             {
                 timeout(self.config.failure_timeout, self.refresh()).await.ok().transpose()?;
@@ -202,8 +227,8 @@ impl Membership {
 }
 
 /// Returns the founders of the cluster, and the map as far as a peer knows it.
-async fn discover(config: &Config, describe: &Procedure<(), (Vec<u16>, Map)>) -> (Vec<u16>, Map) {
-    let mut patience = Patience::new();
+async fn discover(config: &Config, describe: &Describe) -> (Vec<u16>, Map) {
+    let mut wait = LongWait::new();
     let peers = Vec::from_iter(config.listed().map(|(node, _)| node).filter(|node| *node != config.node));
     loop {
         let mut silent = Vec::new();
@@ -219,10 +244,26 @@ async fn discover(config: &Config, describe: &Procedure<(), (Vec<u16>, Map)>) ->
             founders.sort_unstable();
             return (founders, Map::default());
         }
-        patience
-            .pause(config, &format!("the nodes {silent:?}, because a new cluster needs all its nodes"))
-            .await;
+        wait.pause(config, &format!("the nodes {silent:?}, because a new cluster needs all its nodes")).await;
     }
+}
+
+/// Returns whether this node lists peers, but is the only node of its cluster. Fails if one of those peers belongs to another cluster, as
+/// it does after a member with an empty disk was once started without its list.
+async fn is_alone_among_peers(config: &Config, disk: &SharedDisk, describe: &Describe) -> io::Result<bool> {
+    let own = &disk.record().map;
+    if own.nodes.len() != 1 || own.node(config.node).is_none() || !config.has_peers() {
+        return Ok(false);
+    }
+    for (peer, _) in config.listed().filter(|(node, _)| *node != config.node) {
+        if describe.call(peer, &()).await.is_ok_and(|(_, map)| map.cluster != 0 && map.cluster != own.cluster)
+        {
+            return Err(invalid_input(format!(
+                "node {peer} belongs to another cluster than this node's directory: to join that cluster, start with an empty directory"
+            )));
+        }
+    }
+    Ok(true)
 }
 
 /// Fails if the map has no place for this process.
@@ -248,8 +289,8 @@ fn check_standing(config: &Config, Record { map, disk, has_joined, .. }: &Record
 }
 
 /// Makes the links of this core follow the map.
-pub(super) async fn dial_members(links: Rc<Links>, keeper: Keeper) {
-    let mut records = keeper.records;
+pub(super) async fn dial_members(links: Rc<Links>, disk: SharedDisk) {
+    let mut records = disk.records;
     loop {
         let record = records.borrow_and_update().clone();
         let members = record.map.nodes.iter().map(|node| (node.number, &*node.address));

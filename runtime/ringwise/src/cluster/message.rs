@@ -60,6 +60,8 @@ pub(super) enum Answer {
     Redirect(Option<u16>),
     /// This attempt has had no effect, and it is not known whether an earlier one had. The number is the current index of the log.
     Expired(u64),
+    /// This attempt has had no effect, because the leader cannot take it now.
+    Busy,
 }
 
 /// One step of a snapshot that a leader sends.
@@ -131,6 +133,7 @@ impl Answer {
             Self::Redirect(None) => responder.reply(&[&[2]]),
             Self::Redirect(Some(node)) => responder.reply(&[&node.to_le_bytes(), &[2]]),
             Self::Expired(index) => responder.reply(&[&index.to_le_bytes(), &[3]]),
+            Self::Busy => responder.reply(&[&[4]]),
         }
     }
 
@@ -140,6 +143,7 @@ impl Answer {
             1 => Some(Self::Failed),
             2 => Some(Self::Redirect(Fields(&reply).read_u16())),
             3 => Fields(&reply).read_u64().map(Self::Expired),
+            4 => Some(Self::Busy),
             _ => None,
         }
     }

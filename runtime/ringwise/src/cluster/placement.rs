@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Placement {
     /// The first copy is the preferred leader.
-    pub(super) copies: Vec<Copy>,
+    pub(super) copies: Vec<PartitionCopy>,
     /// The copies with lower IDs than this one are the first voters.
     pub(super) founders: u16,
     pub(super) next_id: u16,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub(super) struct Copy {
+pub(super) struct PartitionCopy {
     pub(super) id: u16,
     pub(super) node: u16,
     pub(super) status: Status,
@@ -43,12 +43,12 @@ impl Status {
 }
 
 impl Placement {
-    pub(super) fn copy(&self, id: u16) -> Option<&Copy> {
+    pub(super) fn copy(&self, id: u16) -> Option<&PartitionCopy> {
         self.copies.iter().find(|copy| copy.id == id)
     }
 
     /// Returns the copies whose disks exist. A node has at most one.
-    pub(super) fn running(&self) -> impl Iterator<Item = &Copy> {
+    pub(super) fn running(&self) -> impl Iterator<Item = &PartitionCopy> {
         self.copies.iter().filter(|copy| copy.status != Status::Lost)
     }
 
@@ -70,7 +70,7 @@ impl Placement {
             // Raft has no member 65,535, so a partition can get that many copies in its life.
             if self.running().all(|copy| copy.node != *node) && self.next_id < u16::MAX {
                 let status = if is_new { Status::Voting } else { Status::Joining };
-                self.copies.push(Copy { id: self.next_id, node: *node, status });
+                self.copies.push(PartitionCopy { id: self.next_id, node: *node, status });
                 self.next_id += 1;
             }
         }

@@ -86,7 +86,9 @@ impl<Q: Message + 'static, R: Value, F: AsyncFn(&Archived<Q>) -> R + 'static> Ha
             else {
                 return;
             };
-            with_archive(&handler(request).await, |reply| {
+            let reply = handler(request).await;
+            responder.wait_for_room().await;
+            with_archive(&reply, |reply| {
                 if reply.len() <= MESSAGE_BYTES_MAX {
                     responder.reply(&[reply]);
                 }

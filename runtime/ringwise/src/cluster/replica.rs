@@ -30,6 +30,8 @@ const QUIET_AFTER_TICKS: u32 = 3 * HEARTBEAT_TICKS;
 /// A leader refuses writes while this many bytes of its own are uncommitted, and a core takes no entries while its log is this far behind.
 const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
+/// For a follower whose link is up, a leader keeps this many times its usual share of entries.
+const LAG_FACTOR: usize = 8;
 /// While a follower gets a snapshot and catches up, the leader keeps up to this many bytes of entries for it.
 const PINNED_BYTES_MAX: usize = 256 << 20;
 
@@ -55,6 +57,8 @@ pub(super) struct Replica<T> {
     now: Instant,
     is_quiet: bool,
     idle_ticks: u32,
+    /// At the last tick, all followers whose links were up had the entries up to this index.
+    needed_after: u64,
     requests: Requests,
     steering: Steering,
     /// The position after the group's last record.
@@ -114,6 +118,7 @@ impl<T: State> Replica<T> {
             now: Instant::ZERO,
             is_quiet: false,
             idle_ticks: 0,
+            needed_after: u64::MAX,
             requests: Requests::default(),
             steering: Steering::new(founders.is_some()),
             logged: LogPosition::default(),
@@ -143,7 +148,7 @@ impl<T: State> Replica<T> {
         self.is_quiet
     }
 
-    fn wake(&mut self) {
+    pub(super) fn wake(&mut self) {
         (self.is_quiet, self.idle_ticks) = (false, 0);
     }
 
@@ -170,16 +175,18 @@ impl<T: State> Replica<T> {
     }
 
     pub(super) fn on_request(&mut self, kind: Kind, body: &[u8], responder: Responder) {
-        if self.group.role() != Role::Leader {
-            return Answer::Redirect(self.leader()).send(responder);
-        }
         self.wake();
-        if kind == Kind::Read {
+        if self.group.role() != Role::Leader {
+            Answer::Redirect(self.leader()).send(responder);
+        } else if kind == Kind::Read {
             self.requests.add_read(body, responder);
-        } else if self.shared.log.unsynced_bytes() < UNSYNCED_BYTES_MAX {
+        } else if self.shared.log.unsynced_bytes() >= UNSYNCED_BYTES_MAX {
+            Answer::Busy.send(responder);
+        } else if Store::<T>::can_apply(body) {
             self.requests.add_write(body, responder, &mut self.group, self.now);
         } else {
-            Answer::Redirect(None).send(responder);
+            // The command is probably from a newer program. Once committed, it would stop this node at every start.
+            Answer::Busy.send(responder);
         }
     }
 
@@ -239,6 +246,9 @@ impl<T: State> Replica<T> {
         self.idle_ticks = self.idle_ticks.saturating_add(1);
         self.incoming.take_if(Incoming::tick);
         self.outgoing.tick(&self.group);
+        let is_linked = |copy| self.node_of(copy).is_some_and(|node| self.shared.links.is_up(node));
+        let linked = self.group.progress().into_iter().filter(|(copy, _)| is_linked(*copy));
+        self.needed_after = linked.map(|(_, matched)| matched).min().unwrap_or(u64::MAX);
         let progress = self.steering.tick(&mut self.group, NodeId(self.id), &self.placement, self.now);
         if progress == Progress::Settled && self.may_be_quiet() {
             self.is_quiet = true;
@@ -257,13 +267,12 @@ impl<T: State> Replica<T> {
 
     fn may_be_quiet(&self) -> bool {
         let last = self.group.last_index();
-        let is_linked = |copy| self.node_of(copy).is_some_and(|node| self.shared.links.is_up(node));
         self.idle_ticks >= QUIET_AFTER_TICKS
             && self.requests.is_empty()
             && self.outgoing.pinned_after().is_none()
             && !self.group.is_transferring()
             && self.group.applied() == last
-            && self.group.progress().into_iter().all(|(copy, matched)| matched == last || !is_linked(copy))
+            && self.needed_after >= last
     }
 
     fn send(&self, to: NodeId, parts: &[&[u8]]) {
@@ -285,9 +294,18 @@ impl<T: State> Replica<T> {
                 break;
             }
         }
-        self.group.trim(self.shared.tail_bytes, self.outgoing.pinned_after().unwrap_or(u64::MAX));
-        self.group.trim(PINNED_BYTES_MAX.max(self.shared.tail_bytes), u64::MAX);
+        self.trim();
         self.group.identity_error().map_or(Ok(()), |error| Err(invalid_data(error)))
+    }
+
+    /// Drops old entries from memory. The more urgently a follower needs them, the more are owner.
+    fn trim(&mut self) {
+        let (tail_bytes, pinned_after) =
+            (self.shared.tail_bytes, self.outgoing.pinned_after().unwrap_or(u64::MAX));
+        let lag_bytes = tail_bytes.saturating_mul(LAG_FACTOR);
+        self.group.trim(tail_bytes, pinned_after.min(self.needed_after));
+        self.group.trim(lag_bytes, pinned_after);
+        self.group.trim(PINNED_BYTES_MAX.max(lag_bytes), u64::MAX);
     }
 
     fn carry_out(&mut self, effect: Effect, entry: &[u8]) -> io::Result<()> {

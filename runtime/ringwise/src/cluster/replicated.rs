@@ -26,7 +26,7 @@ pub struct Replicated<T> {
 }
 
 /// Receives a set's messages on one core. If the sender has another number of cores, many belong to other cores.
-struct Inlet<T> {
+struct Receiver<T> {
     host: Weak<Host<T>>,
     set: Replicated<T>,
 }
@@ -48,7 +48,7 @@ impl<T: State> Replicated<T> {
             let channel = handle.settings.channel;
             links().register(
                 channel,
-                Rc::new(Inlet { host: host.map_or_else(Weak::new, Rc::downgrade), set: handle }),
+                Rc::new(Receiver { host: host.map_or_else(Weak::new, Rc::downgrade), set: handle }),
             );
             Ok(())
         };
@@ -151,7 +151,7 @@ impl<T: State> Replicated<T> {
     }
 }
 
-impl<T: State> Handler for Inlet<T> {
+impl<T: State> Handler for Receiver<T> {
     fn on_message(&self, node: u16, message: &[u8], responder: Option<Responder>) {
         let Some((head, body)) = Head::read(message) else { return };
         let Some(owner) = self.set.settings.owners.get(usize::from(head.partition)) else { return };

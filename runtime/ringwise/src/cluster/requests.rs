@@ -43,7 +43,7 @@ impl Requests {
 
     pub(super) fn add_read(&mut self, body: &[u8], responder: Responder) {
         if self.read_bytes >= READ_BYTES_MAX {
-            return Answer::Redirect(None).send(responder);
+            return Answer::Busy.send(responder);
         }
         self.read_bytes += body.len();
         self.new_reads.push((body.to_vec(), responder));
@@ -65,7 +65,7 @@ impl Requests {
     fn propose(&mut self, group: &mut Group, now: Instant) {
         match group.propose(now, take(&mut self.batch)) {
             Ok(id) => self.proposed.push_back((id, take(&mut self.batched))),
-            Err(_) => self.batched.drain(..).for_each(|responder| Answer::Redirect(None).send(responder)),
+            Err(_) => self.batched.drain(..).for_each(|responder| Answer::Busy.send(responder)),
         }
     }
 
@@ -82,7 +82,7 @@ impl Requests {
         let reads = self.started_reads.pop_front_if(|(started, _)| *started == id).into_iter();
         for (body, responder) in reads.flat_map(|(_, reads)| reads) {
             self.read_bytes -= body.len();
-            read(&body).send(responder);
+            if responder.is_congested() { Answer::Busy } else { read(&body) }.send(responder);
         }
     }
 

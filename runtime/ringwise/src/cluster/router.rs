@@ -12,8 +12,8 @@ use std::rc::Rc;
 
 /// A request is repeated at once this many times, which is enough to follow a redirection.
 const QUICK_ATTEMPTS: u32 = 2;
-/// After that, it is repeated this many times in each tick.
-const ATTEMPTS_PER_TICK: u32 = 4;
+/// After that, the longest pause between two attempts doubles this many times, until it is one tick.
+const PAUSE_DOUBLINGS: u32 = 4;
 
 /// Sends the requests for the partitions of one core. It is one [session](super::sessions).
 pub(super) struct Router<T> {
@@ -48,6 +48,7 @@ impl<T: State> Router<T> {
         self.last_number.update(|number| number + 1);
         let number = self.last_number.get();
         self.with_route(partition, |route| is_write && route.pending.insert(number));
+        self.host.wake(partition);
         let reply = self.repeat(partition, number, message).await;
         self.with_route(partition, |route| route.pending.remove(&number));
         reply.map_err(|error| if error == Error::Unknown && !is_write { Error::Unavailable } else { error })
@@ -70,7 +71,10 @@ impl<T: State> Router<T> {
                 }
                 route.leader
             });
-            if let Some(node) = self.choose_node(partition, known, attempt) {
+            // Another node may take over, so the wait for a full link is short.
+            if let Some(node) = self.choose_node(partition, known, attempt)
+                && links.wait_for_room(node, channel, Instant::now() + links.config.tick()).await
+            {
                 stamp.write_into(&mut message);
                 let outcome = links.call(node, channel, &message, deadline).await;
                 match outcome.and_then(|reply| Answer::read(reply).ok_or(Error::Unknown)) {
@@ -80,6 +84,7 @@ impl<T: State> Router<T> {
                         }
                         return Ok(reply);
                     }
+                    Ok(Answer::Busy) => {}
                     Ok(Answer::Failed) => return Err(Error::Failed),
                     Ok(Answer::Expired(_)) if may_have_run => break,
                     Ok(Answer::Expired(index)) => self.with_route(partition, |route| route.index = index),
@@ -90,8 +95,9 @@ impl<T: State> Router<T> {
                     }
                 }
             }
-            if attempt > QUICK_ATTEMPTS {
-                sleep(links.config.tick() / ATTEMPTS_PER_TICK).await;
+            if let Some(doublings) = attempt.checked_sub(QUICK_ATTEMPTS + 1) {
+                let pause_max = links.config.tick() / (1 << PAUSE_DOUBLINGS.saturating_sub(doublings));
+                sleep(pause_max.mul_f64(random() as f64 / u64::MAX as f64)).await;
             }
             if Instant::now() >= deadline {
                 break;

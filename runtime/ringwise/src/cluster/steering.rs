@@ -9,7 +9,9 @@ use machine::{Instant, NodeId};
 /// A leader tries this often to hand over, until the placement or a link changes. Each failure delays writes by an election timeout.
 const HANDOVERS_MAX: u8 = 2;
 /// The preferred leader must have sent a message within this many ticks.
-const SILENT_TICKS_MAX: u32 = 3;
+const HEARD_TICKS: u32 = 3;
+/// A report is repeated after this many ticks, until the map shows it.
+const REPORT_TICKS: u32 = 10;
 /// An entry without writes.
 const EMPTY_ENTRY: [u8; 4] = [0; 4];
 
@@ -31,7 +33,10 @@ pub(super) struct Steering {
     barrier: Option<(u64, u64)>,
     handovers: u8,
     /// The ID of the preferred leader, and the ticks for which it still counts as running.
-    preferred: (u16, u32),
+    preferred: u16,
+    heard_ticks: u32,
+    /// The ticks until a report is repeated.
+    report_ticks: u32,
 }
 
 impl Steering {
@@ -44,8 +49,8 @@ impl Steering {
     }
 
     pub(super) fn on_message(&mut self, from: u16) {
-        if from == self.preferred.0 {
-            self.preferred.1 = SILENT_TICKS_MAX;
+        if from == self.preferred {
+            self.heard_ticks = HEARD_TICKS;
         }
     }
 
@@ -73,33 +78,33 @@ impl Steering {
             return Progress::Pending;
         }
         if !placement.is_settled() {
-            return if self.has_passed_barrier(group, &followers, now) {
-                Progress::Reached
-            } else {
-                Progress::Pending
-            };
+            self.report_ticks = self.report_ticks.saturating_sub(1);
+            if self.report_ticks > 0 || !self.has_passed_barrier(group, now) {
+                return Progress::Pending;
+            }
+            self.report_ticks = REPORT_TICKS;
+            return Progress::Reached;
         }
         let preferred = placement.copies.first().map_or(me.0, |copy| copy.id);
-        self.preferred =
-            (preferred, if preferred == self.preferred.0 { self.preferred.1.saturating_sub(1) } else { 0 });
+        self.heard_ticks = if preferred == self.preferred { self.heard_ticks.saturating_sub(1) } else { 0 };
+        self.preferred = preferred;
         let may_hand_over = self.handovers < HANDOVERS_MAX && !self.is_map && !group.is_transferring();
-        if may_hand_over && self.preferred.1 > 0 && is_current(preferred) {
+        if may_hand_over && self.heard_ticks > 0 && is_current(preferred) {
             self.handovers += 1;
             group.transfer_leadership(now, Some(NodeId(preferred)));
         }
         Progress::Settled
     }
 
-    /// A removed copy must keep running until the others have stored that its removal is committed, because they need its vote until then.
-    /// They have done so once they have stored a later entry.
-    fn has_passed_barrier(&mut self, group: &mut Group, followers: &[(NodeId, u64)], now: Instant) -> bool {
+    /// A removed copy must keep running until a majority has stored that its removal is committed, because an election needs its vote until
+    /// then. A voter has done so once it has stored a later entry.
+    fn has_passed_barrier(&mut self, group: &mut Group, now: Instant) -> bool {
         let Some((_, index)) = self.barrier.filter(|(term, _)| *term == group.term()) else {
             self.barrier =
                 group.propose(now, EMPTY_ENTRY.to_vec()).ok().map(|_| (group.term(), group.last_index()));
             return false;
         };
-        // Every node has a copy of the map, so a node could otherwise not leave while any other is down.
-        group.applied() >= index && (self.is_map || followers.iter().all(|(_, matched)| *matched >= index))
+        group.applied() >= index
     }
 }
 

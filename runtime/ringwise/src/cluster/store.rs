@@ -4,7 +4,7 @@
 //! that the scan has not reached, the scan saves the old value. A snapshot is a stream of bytes that may be cut anywhere. It has pairs of a
 //! key and an archive, each after its length. The first pair has the sessions.
 
-use super::encoding::{Fields, MESSAGE_BYTES_MAX, Value, encode, with_archive, write_bytes};
+use super::encoding::{Fields, MESSAGE_BYTES_MAX, Value, encode, with_aligned, with_archive, write_bytes};
 use super::message::{Answer, Request};
 use super::sessions::Sessions;
 use machine::{Message, catch_panic};
@@ -14,6 +14,7 @@ use std::ops::Bound;
 /// The state of one key, which changes only through commands. The [guide](crate::guide::cluster) has a complete program.
 ///
 /// Every key begins with the default value, and a key that has that value takes no space. To delete a key, assign the default.
+/// `PartialEq` must therefore compare all fields.
 pub trait State: Value + Default + PartialEq {
     /// A command that may change the state.
     type Write: Value;
@@ -80,6 +81,12 @@ impl<T: State> Store<T> {
             Some(value) => answer(|| value.read(query)),
             None => answer(|| T::default().read(query)),
         })
+    }
+
+    /// Returns whether this program can read a write.
+    pub(super) fn can_apply(body: &[u8]) -> bool {
+        Request::read(body)
+            .is_some_and(|write| with_aligned(write.archive, |command| T::Write::access(command).is_ok()))
     }
 
     /// Applies the writes of an entry, and passes on their answers in order. Returns `None` if this program cannot read one.

@@ -6,6 +6,8 @@ mod allocator;
 mod app;
 #[cfg(feature = "http")]
 mod buffers;
+#[cfg(feature = "cluster")]
+mod cluster;
 mod durable_map;
 #[cfg(feature = "http")]
 mod entry;

@@ -71,7 +71,7 @@ impl<T: State> Host<T> {
     /// Logs a snapshot of one copy, and returns its size. It ends early if the copy is dropped or gets a snapshot from its leader.
     async fn compact(&self, partition: u16, id: u16) -> io::Result<u64> {
         let (log, chunk_bytes) = (&self.shared.log, self.shared.links.config.chunk_bytes());
-        self.drive_now(partition);
+        self.drive_now(partition)?;
         let began_at = log.wal.end();
         self.change(partition, id, |replica| {
             let record = replica.group.keep();
@@ -159,13 +159,13 @@ impl<T: State> Host<T> {
     pub(super) fn on_chunk(self: &Rc<Self>, head: Head, body: &[u8], responder: Responder) {
         let (host, Some(chunk)) = (self.clone(), Chunk::decode(body)) else { return };
         spawn_vital(async move {
-            host.drive_now(head.partition);
+            host.drive_now(head.partition)?;
             if host
                 .change(head.partition, head.to, |replica| host.store_chunk(replica, head, chunk))
                 .transpose()?
                 == Some(true)
             {
-                host.drive_now(head.partition);
+                host.drive_now(head.partition)?;
                 let log = &host.shared.log;
                 if log.unsynced_bytes() >= UNSYNCED_CHUNKS_MAX * host.shared.links.config.chunk_bytes() as u64
                 {

@@ -13,25 +13,25 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 #[derive(Clone)]
-pub(super) struct Keeper {
-    shard: Sharded<Mutex<Kept>>,
+pub(super) struct SharedDisk {
+    shard: Sharded<Mutex<Owner>>,
     pub(super) records: watch::Receiver<Arc<Record>>,
     log_bytes: u64,
 }
 
-struct Kept {
+struct Owner {
     disk: Disk,
     records: watch::Sender<Arc<Record>>,
     open_sets: BTreeSet<String>,
 }
 
-impl Keeper {
+impl SharedDisk {
     pub(super) async fn open(config: Arc<Config>) -> io::Result<Self> {
         let ((sender, records), log_bytes) = (watch::channel(Arc::default()), config.log_bytes);
         let start = async move |_| {
             let disk = Disk::open(&config).await?;
             sender.send_replace(Arc::new(disk.record().clone()));
-            Ok(Mutex::new(Kept { disk, records: sender, open_sets: BTreeSet::new() }))
+            Ok(Mutex::new(Owner { disk, records: sender, open_sets: BTreeSet::new() }))
         };
         Ok(Self { shard: Sharded::start(1, start).await?, records, log_bytes })
     }
@@ -41,8 +41,8 @@ impl Keeper {
     }
 
     pub(super) async fn update(&self, change: impl FnOnce(&mut Record) + Send + 'static) -> io::Result<()> {
-        let update = async |kept: &Mutex<Kept>| {
-            let Kept { disk, records, .. } = &mut *kept.lock().await;
+        let update = async |owner: &Mutex<Owner>| {
+            let Owner { disk, records, .. } = &mut *owner.lock().await;
             disk.update(change).await?;
             records.send_replace(Arc::new(disk.record().clone()));
             Ok(())
@@ -57,6 +57,7 @@ impl Keeper {
         }
         let adopt = |record: &mut Record| {
             if map.succeeds(&record.map) {
+                map.log_changes(&record.map);
                 record.map = map;
             }
         };
@@ -72,14 +73,14 @@ impl Keeper {
         reports: mpsc::Sender<Settled>,
     ) -> io::Result<Settings> {
         let (name, log_bytes, records) = (name.to_owned(), self.log_bytes, self.records.clone());
-        let prepare = async move |kept: &Mutex<Kept>| {
-            let mut kept = kept.lock().await;
-            if !kept.open_sets.insert(name.clone()) {
+        let prepare = async move |owner: &Mutex<Owner>| {
+            let mut owner = owner.lock().await;
+            if !owner.open_sets.insert(name.clone()) {
                 let message =
                     format!("this node has already opened the set {name}: clone its handle instead");
                 return Err(io::Error::new(ErrorKind::AlreadyExists, message));
             }
-            let directory = kept.disk.prepare_logs(&name, &owners, log_bytes).await?;
+            let directory = owner.disk.prepare_logs(&name, &owners, log_bytes).await?;
             Ok(Settings {
                 channel: hash64(name.as_bytes(), cluster),
                 name,
