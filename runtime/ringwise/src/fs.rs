@@ -58,6 +58,21 @@ pub async fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> io::Re
     change(path.as_ref(), PathChange::Write(contents.as_ref().into())).await
 }
 
+/// Creates or replaces a file durably, so that a crash leaves all of the old contents or all of the new ones. It writes `PATH.new` first,
+/// so calls for the same path must not overlap.
+pub async fn replace(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> io::Result<()> {
+    let (path, bytes) = (path.as_ref().to_owned(), contents.as_ref().to_vec());
+    in_task(async move {
+        let temporary = path.with_added_extension("new");
+        let file = File::create(&temporary).await?;
+        file.write_owned_at(bytes, 0).await?;
+        file.sync_data().await?;
+        rename(temporary, &path).await?;
+        sync_dir(path.with_file_name("")).await
+    })
+    .await
+}
+
 /// Renames a file or a directory. A file atomically replaces a file at `to`, and a directory replaces an empty directory.
 pub async fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
     change(from.as_ref(), PathChange::Rename { to: to.as_ref().into() }).await

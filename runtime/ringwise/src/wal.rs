@@ -135,6 +135,8 @@ impl Wal {
     /// durable. It syncs the log first, so the snapshot may also consist of later records. An earlier position than
     /// [`start`](Self::start) changes nothing.
     ///
+    /// It reads the record at the position in order to check it, and delays the next commit by one sync.
+    ///
     /// # Errors
     /// Fails with `InvalidInput` or `InvalidData`, and discards nothing, if the position is not valid.
     pub async fn truncate(&self, before: LogPosition) -> io::Result<()> {
@@ -188,7 +190,8 @@ impl fmt::Debug for Wal {
     }
 }
 
+/// The message has no advice, because a backup suits a single node, while a replica that is restored would break its promises.
 fn damaged(path: &Path, problem: impl fmt::Display) -> io::Error {
-    let message = format!("the log is damaged: {path:?} {problem}; restore its directory from a backup");
+    let message = format!("the log is damaged: {path:?} {problem}");
     io::Error::new(ErrorKind::InvalidData, message)
 }

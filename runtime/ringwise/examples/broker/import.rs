@@ -7,6 +7,8 @@ use std::{io, path::Path};
 
 /// The import syncs after this many records, which bounds its memory.
 const UNSYNCED_MAX: usize = 1024;
+/// A line has a checksum of eight digits, a space, its text and a line break.
+const FRAME_BYTES: usize = 10;
 
 /// A crash may cause a second import of a file. That is harmless, because each record has its offset.
 pub(crate) async fn import_old_segments(directory: &Path, wal: &Wal) -> io::Result<()> {
@@ -24,7 +26,7 @@ pub(crate) async fn import_old_segments(directory: &Path, wal: &Wal) -> io::Resu
             || io::Error::other(format!("{path:?} is missing or damaged; restore it from a backup"));
         let bytes = if fs::try_exists(&path).await? { fs::read(&path).await? } else { return Err(damaged()) };
         let lines: Vec<_> = bytes.split_inclusive(|byte| *byte == b'\n').map_while(verify).collect();
-        let valid_bytes: usize = lines.iter().map(|text| "01234567 \n".len() + text.len()).sum();
+        let valid_bytes: usize = lines.iter().map(|text| FRAME_BYTES + text.len()).sum();
         lines
             .first()
             .and_then(|mark| mark.parse().ok())

@@ -1,19 +1,22 @@
 //! The records of one partition, in a write-ahead log with an index in memory. It lives on one core.
 
 use ringwise::task::{Group, JoinHandle, yield_now};
+use ringwise::time::{Duration, sleep};
 use ringwise::{LogPosition, wal::Options, wal::Wal};
 use std::cell::{Cell, RefCell};
 use std::{collections::BTreeMap, io, path::PathBuf, rc::Rc};
 
 /// A compaction syncs after this many records, which bounds its memory.
 const COPIES_MAX: usize = 256;
+/// The pause after a failed compaction.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Log {
     wal: Wal,
     segment_bytes: u64,
     index: RefCell<Index>,
     next_offset: Cell<u64>,
-    compaction: RefCell<Option<JoinHandle<io::Result<()>>>>,
+    compaction: RefCell<Option<JoinHandle<()>>>,
 }
 
 /// It knows only durable records, so readers never see one that a power cut could undo.
@@ -94,7 +97,8 @@ impl Log {
     /// Whether the index knows neither a newer record with the same key, nor a later copy.
     fn is_live(&self, position: LogPosition, record: &[u8]) -> io::Result<bool> {
         let (offset, topic, key, _) = parse(record)?;
-        Ok(self.index.borrow().newest.get(&(topic.into(), key.into())) <= Some(&(offset, position)))
+        let newest = self.index.borrow().newest.get(&(topic.into(), key.into())).copied();
+        Ok(newest.is_none_or(|newest| newest <= (offset, position)))
     }
 
     fn insert(&self, position: LogPosition, record: &[u8]) -> io::Result<()> {
@@ -117,8 +121,12 @@ impl Log {
         let bytes_max = 3 * self.index.borrow().live_bytes as u64 + self.segment_bytes;
         if is_idle && self.wal.durable().0 - self.wal.start().0 > bytes_max {
             let log = self.clone();
-            let task =
-                async move { log.compact().await.inspect_err(|error| eprintln!("cannot compact: {error}")) };
+            let task = async move {
+                if let Err(error) = log.compact().await {
+                    eprintln!("cannot compact: {error}");
+                    sleep(RETRY_DELAY).await;
+                }
+            };
             self.compaction.replace(Some(Group::new(5).disk_requests_max(1).spawn(task)));
         }
     }

@@ -42,20 +42,17 @@ async fn claim_directory(config: &Config) -> io::Result<File> {
     let locked = timeout(Duration::from_secs(2), directory.lock()).await;
     locked.map_err(|_| io::Error::other("another broker uses the directory"))??;
     let path = config.directory.join("partitions");
-    let wanted = format!("{} (format 2)", config.partitions);
-    let stored = if fs::try_exists(&path).await? { Some(fs::read_to_string(&path).await?) } else { None };
-    if let Some(count) = stored.as_deref().and_then(|stored| stored.split(' ').next())
-        && count != config.partitions.to_string()
-    {
-        return Err(io::Error::other(format!("the directory has {count} partitions; use that number")));
+    let count = config.partitions.to_string();
+    let wanted = format!("{count} (format 2)");
+    let stored = if fs::try_exists(&path).await? { fs::read_to_string(&path).await? } else { count.clone() };
+    if stored == count {
+        // The format keeps the broker of 0.1.6 out, which would find no records.
+        fs::replace(path, wanted).await?;
+    } else if stored != wanted {
+        let stored = stored.trim_end_matches(" (format 2)");
+        return Err(io::Error::other(format!("the directory has {stored} partitions; use that number")));
     }
-    // The format keeps an older broker out, which would find no records. A power cut leaves the old file or the new one.
-    if stored.as_ref() != Some(&wanted) {
-        let file = File::create(path.with_extension("new")).await?;
-        file.write_all_at(wanted.as_bytes(), 0).await?;
-        file.sync_data().await?;
-        fs::rename(path.with_extension("new"), path).await?;
-    }
+    // A killed broker may have left a name that is not yet durable.
     directory.sync_all().await?;
     Ok(directory)
 }

@@ -90,12 +90,7 @@ impl Disk {
         let archive = encode(&record);
         let bytes =
             [&MAGIC[..], &VERSION.to_le_bytes(), &crc32fast::hash(&archive).to_le_bytes(), &archive].concat();
-        let temporary = self.directory.join("node.new");
-        let file = File::create(&temporary).await?;
-        file.write_all_at(&bytes, 0).await?;
-        file.sync_all().await?;
-        fs::rename(&temporary, self.directory.join("node")).await?;
-        fs::sync_dir(&self.directory).await?;
+        fs::replace(self.directory.join("node"), bytes).await?;
         self.record = record;
         Ok(())
     }

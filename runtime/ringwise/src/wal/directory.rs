@@ -58,7 +58,7 @@ pub(super) struct Directory {
     pub(super) sealed: RefCell<VecDeque<Segment>>,
     pub(super) active: RefCell<(Segment, Rc<File>)>,
     /// The open files of sealed segments, oldest first.
-    pub(super) open: RefCell<VecDeque<(Segment, Rc<File>)>>,
+    pub(super) open_segments: RefCell<VecDeque<(Segment, Rc<File>)>>,
 }
 
 impl Directory {
@@ -86,13 +86,15 @@ impl Directory {
     /// Returns a file from which a segment can be read. Only sealed segments are read through the page cache.
     pub(super) async fn file(&self, segment: Segment) -> io::Result<Rc<File>> {
         let is_wanted = |(open, _): &&(Segment, Rc<File>)| *open == segment;
-        if let Some((_, file)) = self.open.borrow().iter().chain([&*self.active.borrow()]).find(is_wanted) {
+        if let Some((_, file)) =
+            self.open_segments.borrow().iter().chain([&*self.active.borrow()]).find(is_wanted)
+        {
             return Ok(file.clone());
         }
         let file = Rc::new(File::open(segment.path(&self.path)).await?);
         // An open file would keep the space of a segment that has been removed meanwhile.
         if self.sealed.borrow().front().is_some_and(|first| first.number <= segment.number) {
-            let mut open = self.open.borrow_mut();
+            let mut open = self.open_segments.borrow_mut();
             if open.len() == OPEN_SEGMENTS_MAX {
                 open.pop_front();
             }
@@ -111,7 +113,7 @@ impl Directory {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => self.sealed.borrow_mut().pop_front_if(|first| *first == oldest),
             };
-            self.open.borrow_mut().retain(|(open, _)| *open != oldest);
+            self.open_segments.borrow_mut().retain(|(open, _)| *open != oldest);
         }
     }
 }

@@ -20,12 +20,13 @@ pub(super) const READ_AHEAD_MAX: usize = 256 * 1024;
 #[must_use = "a reader does nothing until `next` is awaited"]
 pub struct Reader<'a> {
     log: &'a Shared,
+    from: u64,
     cursor: Cursor,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(log: &'a Shared, position: u64) -> Self {
-        Self { log, cursor: Cursor::new(position, log.directory.salt) }
+        Self { log, from: position, cursor: Cursor::new(position, log.directory.salt) }
     }
 
     /// Returns the next record with its position, or `None` after the last durable one. A later call returns the records that have
@@ -55,6 +56,12 @@ impl<'a> Reader<'a> {
                     return Ok(Some((LogPosition(position), &self.cursor.window[payload])));
                 }
                 Some(_) => {}
+                None if position == self.from && position > log.start.get() => {
+                    let path = segment.path(&directory.path);
+                    let message =
+                        format!("either no record begins at position {position}, or {path:?} is damaged");
+                    return Err(io::Error::new(ErrorKind::InvalidData, message));
+                }
                 None => return Err(no_record(segment, position, &directory.path)),
             }
         }

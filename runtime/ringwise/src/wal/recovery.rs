@@ -50,8 +50,15 @@ pub(super) async fn recover(path: &Path, options: Options) -> io::Result<Writer>
     mark.write(&watermark).await?;
     watermark.sync_data().await?;
     let (sealed, active) = (RefCell::new(sealed), RefCell::new((segment, file)));
-    let directory =
-        Directory { path: path.into(), handle, watermark, salt, sealed, active, open: RefCell::default() };
+    let directory = Directory {
+        path: path.into(),
+        handle,
+        watermark,
+        salt,
+        sealed,
+        active,
+        open_segments: RefCell::default(),
+    };
     directory.remove_before(mark.start).await?;
     Ok(Writer::new(Shared::new(directory, options, mark.start, mark.durable), tail))
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
-/// What the log has promised. It outlives the node.
+/// The records and positions that the log has reported. The model outlives the node.
 #[derive(Default)]
 struct Model {
     appended: RefCell<BTreeMap<LogPosition, Vec<u8>>>,
