@@ -22,9 +22,11 @@ enum Envelope {
 struct Pending {
     result: Sender<Outcome>,
     is_watch: bool,
+    /// Whether the job is a read or a write, which can wait for the disk.
+    may_pile_up: bool,
 }
 
-/// The number of pending jobs whose futures have been dropped, apart from watches. They are counted whenever the jobs have doubled.
+/// The number of pending reads and writes whose futures have been dropped. They are counted whenever the jobs have doubled.
 #[derive(Default)]
 struct Abandoned {
     count: usize,
@@ -45,7 +47,7 @@ pub(super) struct Accesses<T> {
 
 impl Pending {
     fn is_abandoned(&self) -> bool {
-        !self.is_watch && !self.result.is_awaited()
+        self.may_pile_up && !self.result.is_awaited()
     }
 }
 
@@ -61,7 +63,8 @@ impl<T: Storage> Accesses<T> {
     pub(super) fn start(&mut self, owner: CoreId, job: Job, result: Sender<Outcome>, cx: &mut impl Context) {
         let is_watch = matches!(job, Job::Data(Access::Watch(..)));
         self.watches += usize::from(is_watch);
-        let call = self.pending.insert(Pending { result, is_watch });
+        let may_pile_up = matches!(job, Job::Data(Access::Read(..) | Access::Write(..)));
+        let call = self.pending.insert(Pending { result, is_watch, may_pile_up });
         let caller = Caller { core: cx.core(), call, may_wait: self.count_abandoned() < ABANDONED_MAX };
         self.send(owner, Envelope::Job(caller, job), cx);
     }

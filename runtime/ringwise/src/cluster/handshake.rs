@@ -21,6 +21,8 @@ const VERSION: u16 = 1;
 #[derive(Clone)]
 pub(super) struct Credentials {
     node: u16,
+    /// The random beginning of all of this process's challenges, by which it recognizes a connection to itself.
+    process: [u8; 8],
     key: ClusterKey,
     tls: Option<Arc<tls::Credentials>>,
 }
@@ -41,13 +43,20 @@ impl Credentials {
             tls::Credentials::load(config).map_err(io::Error::other)
         };
         let tls = (!LocalCore::current().is_simulated).then(load).transpose()?;
-        Ok(Self { node, key, tls })
+        Ok(Self { node, process: random().to_le_bytes(), key, tls })
+    }
+
+    /// Returns whether a hello comes from another process with this node's number.
+    pub(super) fn is_from_twin(&self, hello: &Hello<'_>) -> bool {
+        hello.node == self.node
+            && hello.challenge.is_some_and(|challenge| !challenge.starts_with(&self.process))
     }
 
     /// Returns the hello of the other end, once both ends have proved that they know the key. A refusal has the kind `InvalidData`.
     pub(super) async fn authenticate(&self, stream: &mut TcpStream, end: End) -> io::Result<Hello<'static>> {
         // TLS authenticates both ends again, so the challenge need not be unpredictable.
-        let challenge = Some(std::array::from_fn(|_| random() as u8));
+        let challenge =
+            Some(std::array::from_fn(|at| self.process.get(at).copied().unwrap_or_else(|| random() as u8)));
         let ours =
             Hello { system: SYSTEM, version: VERSION, node: self.node, core: current_core().0, challenge };
         let mut output = Vec::new();

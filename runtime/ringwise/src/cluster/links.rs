@@ -20,7 +20,6 @@ use machine::{CoreId, TlsRole};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use wire::cluster_auth::End;
@@ -169,14 +168,12 @@ impl Links {
         }
     }
 
-    /// Returns whether another process answers at this address with this node's number. `port` is the one at which this node listens.
-    pub(super) async fn has_twin_at(&self, address: &str, port: u16) -> bool {
+    /// Returns whether another process answers at this address with this node's number.
+    pub(super) async fn has_twin_at(&self, address: &str) -> bool {
         let Some(credentials) = &self.credentials else { return false };
         let probe = async {
             let mut stream = TcpStream::connect(address).await?;
-            let is_this_process = stream.peer_addr()? == SocketAddr::new(stream.local_addr()?.ip(), port);
-            Ok(!is_this_process
-                && credentials.authenticate(&mut stream, End::Dialler).await?.node == self.config.node)
+            Ok(credentials.is_from_twin(&credentials.authenticate(&mut stream, End::Dialler).await?))
         };
         self.within_handshake_timeout(probe).await.unwrap_or(false)
     }

@@ -77,16 +77,14 @@ impl Membership {
         };
         let describe = Procedure::serve(links, MAP_SET, 0, config.failure_timeout, describe).await?;
         let links = Links::local().expect("every core of a node has links");
-        let mut port = 0;
         if let Some(listener) = listener {
-            port = listener.local_addr()?.port();
             spawn(links.clone().accept(listener));
         }
         if disk.record().founders.is_empty() {
             let (founders, map) = discover(&config, &describe).await;
             if let Some(Node { number, address, .. }) = map.node(config.node)
                 && config.address_of(*number) != Some(address)
-                && links.has_twin_at(address, port).await
+                && links.has_twin_at(address).await
             {
                 return Err(invalid_input(format!(
                     "node {number} is already running at {address}: give this node a new number"

@@ -298,7 +298,7 @@ impl<T: State> Replica<T> {
         self.group.identity_error().map_or(Ok(()), |error| Err(invalid_data(error)))
     }
 
-    /// Drops old entries from memory. The more urgently a follower needs them, the more are owner.
+    /// Drops old entries from memory. The more urgently a follower needs them, the more are kept.
     fn trim(&mut self) {
         let (tail_bytes, pinned_after) =
             (self.shared.tail_bytes, self.outgoing.pinned_after().unwrap_or(u64::MAX));
