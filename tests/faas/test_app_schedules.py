@@ -233,6 +233,13 @@ def test_one_off_schedule_runs_although_its_previous_task_is_still_queued(stores
         submitted.add(site.schedules.get("once").last_task_id)
 
 
+def test_a_schedule_that_becomes_one_off_does_not_run_at_its_old_start(stores, tmp_path):
+    site = Site(tmp_path, stores.new_durable())
+    site.schedules.set("daily", 86400, TICK, ["daily"], starts_at=now() - 100_000 * SECOND)
+    site.schedules.update("daily", one_off=True)
+    assert site.schedules.get("daily").next_run_at is None
+
+
 def test_one_off_schedule_runs_at_a_time_before_its_last_run(stores, tmp_path):
     site, start = Site(tmp_path, stores.new_durable()), now()
     site.worker(SCHEDULES=EVERY_INTERVAL)

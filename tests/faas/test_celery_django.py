@@ -56,14 +56,18 @@ for name in ("in the code", "moved", "own"):
     PeriodicTask.objects.create(name=name, interval=interval, **fields)
 """,
     )
-    project.start_worker()
+    worker = project.start_worker()
     service = project.site.service
 
     def is_enabled():
         return service.get("/app/schedules/backoffice/in%20the%20code").json().get("enabled")
 
     until(lambda: is_enabled() is False, "the row to pause the schedule")
+    until(lambda: run(project, "print(PeriodicTask.objects.exclude(description='').count())"), "the row's mark")
+    worker.terminate()
+    worker.wait(RUN_SECONDS_MAX)
     run(project, "PeriodicTask.objects.update(enabled=True)")
+    project.start_worker()
     until(is_enabled, "the row to resume the schedule")
     until(lambda: len(service.get("/tasks").json()["tasks"]) >= 3, "the third row to run")
     code = "print(json.dumps([row.name for row in PeriodicTask.objects.filter(total_run_count__gt=0)]))"

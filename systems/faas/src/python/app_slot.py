@@ -166,7 +166,9 @@ class AppSlot:
             return task.payload[: len(payload)] == payload
         # The task's own payload only refers to such large arguments, which are data or the results of other tasks.
         try:
-            old, new = self.arguments(task), load_arguments(payload)
+            # A set can change its order in each round trip, so both sides get two. Signal receivers may have changed the headers.
+            pairs = load_arguments(pickle.dumps(self.arguments(task), PROTOCOL)), load_arguments(payload)
+            old, new = ((tuple(args), dict(kwargs)) for args, kwargs in pairs)
             return pickle.dumps(old, PROTOCOL) == pickle.dumps(new, PROTOCOL)
         except Exception:
             return False

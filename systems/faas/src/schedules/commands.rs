@@ -186,7 +186,12 @@ impl Command {
         validation::app_function(registration.to_string().as_bytes())?;
         let call = json!({ "function_id": Uuid(0).to_string(), "payload": "", "priority": definition.priority, "expires_s": definition.expire_seconds });
         validation::execute(call.to_string().as_bytes())?;
-        if timing_of(&new) != old.and_then(timing_of)
+        let (before, after) = (old.and_then(timing_of), timing_of(&new));
+        // The start of a recurring schedule is no new occurrence when that schedule becomes one-off.
+        let keeps_start = Option::zip(before.as_ref(), after.as_ref())
+            .is_some_and(|(before, after)| !before.is_one_off && before.starts_ms == after.starts_ms);
+        if before != after
+            && !keeps_start
             && let Some(at_ms) = times_of(&new).and_then(|times| times.only_occurrence())
         {
             // A one-off schedule runs at any time that a client sets, unless it has just run at that time.

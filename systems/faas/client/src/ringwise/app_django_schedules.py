@@ -31,6 +31,8 @@ POLL_SECONDS_MIN = 0.1
 WORKER_PIPES = 502, 504
 
 _LOG = "ringwise.periodic"
+# The end of the description of a row that has paused its schedule. It lets a later worker resume the schedule.
+_PAUSED = " (paused in faas)"
 
 
 class _Copies:
@@ -46,12 +48,16 @@ class _Copies:
     def follow(self, row: Any, entry: PeriodicTask) -> float:
         """Pauses or resumes the schedule if the row has changed. Returns the seconds until the next check."""
         was_enabled, changed_at = self.seen.get(row.name, (True, row.date_changed))
-        if row.enabled != was_enabled:
+        has_paused = row.description.endswith(_PAUSED)
+        # A form that was opened before the pause removes the mark when it enables the row.
+        if row.enabled == has_paused or (row.enabled and not was_enabled):
             try:
                 self.app.schedules.update(entry.name, enabled=None if row.enabled else False)
             except NotFoundError:  # The worker has yet to store the schedule.
                 return POLL_SECONDS_MIN
-        elif row.date_changed != changed_at:
+            description = row.description.removesuffix(_PAUSED) + ("" if row.enabled else _PAUSED)
+            type(row).objects.filter(pk=row.pk).update(description=description)
+        elif row.enabled == was_enabled and row.date_changed != changed_at:
             advice = f"edit it with `faas schedules set {self.app.name} {entry.name!r}`"
             logging.getLogger(_LOG).error("The row %r can only pause a schedule of the code: %s", row.name, advice)
         self.seen[row.name] = row.enabled, row.date_changed
