@@ -12,8 +12,9 @@ from unittest import mock
 from support.processes import Process
 from support.waiting import until
 
+from benchmarks.clients import Http
 from benchmarks.setups import tool_of
-from benchmarks.testbed import Server, Testbed, ask
+from benchmarks.testbed import Server, Testbed, ask, await_start
 
 STORES = ["dht", "Valkey", "Redis"]
 # These suffixes of a contestant's name select its configuration.
@@ -60,6 +61,20 @@ def store(
     process = bed.serve([bed.tools[tool_of(name)], *options, "--port", port], port, cpus=cpus)
     server = Server([process], port, tls_port=tls_port, may_spin=name.endswith(IO_THREADS))
     until(lambda: ask(server.address, "DBSIZE") == 0, f"a reply from {name}")
+    return server
+
+
+def etcd(bed: Testbed, count: int) -> Server:
+    """Starts members with the default settings. The server's `cluster` has their client ports."""
+    members = {f"member-{number}": (bed.port(), f"http://127.0.0.1:{bed.port()}") for number in range(count)}
+    cluster, processes = ",".join(f"{name}={peer}" for name, (_, peer) in members.items()), []
+    for name, (port, peer) in members.items():
+        options = f"--name {name} --logger zap --log-level error --initial-cluster {cluster}"
+        options += f" --listen-client-urls http://127.0.0.1:{port} --advertise-client-urls http://127.0.0.1:{port}"
+        options += f" --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}"
+        processes.append(bed.serve([bed.tools["etcd"], *options.split()]))
+    server = Server(processes, port, "http", path="/v3/kv/put", cluster=[port for port, _ in members.values()])
+    await_start(processes[-1], lambda: Http(server.address).request("GET", "/health")[0] == 200)
     return server
 
 

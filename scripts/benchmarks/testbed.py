@@ -55,7 +55,7 @@ class Server:
     path: str = ""
     tls_port: int | None = None
     admin_port: int | None = None
-    # A `Cluster` of clusters.py, if the server has several nodes.
+    # A `Cluster` of clusters.py or a list of ports, if the server has several nodes.
     cluster: Any = None
     # The names of the data sets that loads have stored in the server.
     data_sets: set[str] = dataclasses.field(default_factory=set)

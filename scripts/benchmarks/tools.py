@@ -20,9 +20,10 @@ HERE = Path(__file__).resolve().parent
 WORK = ROOT / "target/benchmarks"
 # Our programs, each with its path in Cargo's output directory.
 OURS = {name: name for name in ("dht", "balancer", "faas", "scheduler", "waves", "loadgen")}
-OURS["stand"] = "examples/stand"
+EXAMPLES = {"stand", "cluster"}
+OURS |= {name: f"examples/{name}" for name in EXAMPLES}
 # The workspaces under scripts/ that implement one program on our library and on its peers.
-CRATES = {"web_bench", "runtime_bench", "sim_bench", "ecosystem"}
+CRATES = {"web_bench", "runtime_bench", "sim_bench", "raft_bench", "ecosystem"}
 # For each library, the file that pins its version.
 LIBRARIES = {"Celery": HERE / "requirements.txt", "BullMQ": ROOT / "tests/frameworks/package-lock.json"}
 CONDA_VERSIONS = {**dict(PACKAGES), "nginx": "1.31.1", "caddy": "2.11.2"}
@@ -61,10 +62,10 @@ def cargo(*words: object) -> None:
 
 
 def build(names: set[str]) -> Path:
-    if binaries := sorted(names - {"stand"}):
+    if binaries := sorted(names - EXAMPLES):
         cargo("build", "--profile=dist", "--locked", *(f"--bin={name}" for name in binaries))
-    if "stand" in names:
-        cargo("build", "--profile=dist", "--locked", "--workspace", "--example=stand")
+    if examples := sorted(names & EXAMPLES):
+        cargo("build", "--profile=dist", "--locked", "--workspace", *(f"--example={name}" for name in examples))
     return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "dist"
 
 

@@ -16,6 +16,7 @@ from benchmarks.rows import (
     library,
     library_axum,
     library_bank,
+    library_cluster,
     library_operations,
     library_simulator,
     library_tasks,
@@ -30,7 +31,7 @@ from benchmarks.tools import Unusable
 TOPICS = [
     *(runtime, dht, dht_durable, dht_cluster, dht_commands, dht_command_costs, dht_bounds, balancer, balancer_site),
     *(balancer_paths, faas, scheduler, waves, library, library_axum, library_bank, library_tasks),
-    *(library_operations, library_simulator, loadgen),
+    *(library_operations, library_cluster, library_simulator, loadgen),
 ]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
 ROWS = {row.name: row for setup in SETUPS for row in setup.rows}

@@ -126,6 +126,15 @@ SETUPS = [
     setup("calls", [row("calls-1", "calls, 1 in flight", 1, 200), row("calls-256", "calls, 256 in flight", 256, 100)]),
     setup("reads", [row("direct-reads", "random direct reads of 4 KiB, 32 in flight", 32, 50, uses_disk=True)]),
     setup("appends", [row("appends", "durable appends of 128 bytes from 50 tasks", 50, 20, uses_disk=True)]),
+    setup(
+        "wal",
+        [
+            row("wal-1", "the library's log beside a hand-written one, 1 task", 1, 20, uses_disk=True),
+            row("wal-50", "the library's log beside a hand-written one, 50 tasks", 50, 20, uses_disk=True),
+            row("wal-1000", "the library's log beside a hand-written one, 1,000 tasks", 1000, 10, uses_disk=True),
+        ],
+        ["compio"],
+    ),
     setup("background", background_rows("groups"), ["Ringwise without groups"]),
     setup("background", background_rows("groups-glommio"), ["glommio"]),
 ]

@@ -24,8 +24,9 @@ from support.waiting import until
 from benchmarks.clients import CLIENT_SECONDS_MAX, Http, on_client_cpus, search, spin_until
 from benchmarks.loads import idle, rates, throughput
 from benchmarks.ratios import INVALID, MILLISECONDS, Sample
+from benchmarks.servers import etcd
 from benchmarks.setups import Experiment, Setup, Special
-from benchmarks.testbed import Address, CpuTimer, Server, Testbed, announced, await_start
+from benchmarks.testbed import Address, CpuTimer, Server, Testbed, announced
 
 JOBS = "/api/v1/jobs"
 TRUE = {"program": "true", "interpreter": "sh"}
@@ -68,19 +69,6 @@ def single_node(bed: Testbed) -> Server:
     options = f"node --id 1 --cluster 1=127.0.0.1:{port}/{bed.port()} --data data --key-file"
     server = Server([bed.serve([bed.tools["scheduler"], *options.split(), bed.cluster_key], port)], port, "jobs")
     settled_leader(server.address)
-    return server
-
-
-def etcd(bed: Testbed, count: int) -> Server:
-    members = {f"member-{number}": (bed.port(), f"http://127.0.0.1:{bed.port()}") for number in range(count)}
-    cluster, processes = ",".join(f"{name}={peer}" for name, (_, peer) in members.items()), []
-    for name, (port, peer) in members.items():
-        options = f"--name {name} --logger zap --log-level error --initial-cluster {cluster}"
-        options += f" --listen-client-urls http://127.0.0.1:{port} --advertise-client-urls http://127.0.0.1:{port}"
-        options += f" --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}"
-        processes.append(bed.serve([bed.tools["etcd"], *options.split()]))
-    server = Server(processes, port, "http", path="/v3/kv/put")
-    await_start(processes[-1], lambda: Http(server.address).request("GET", "/health")[0] == 200)
     return server
 
 

@@ -35,7 +35,7 @@ use server::{BUFFER_BYTES, Workload, on_each_core};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|receive-exact|send|small-file|large-file|send-file|proxy|bulk-proxy|spawn|calls|reads|appends|background|counter|library ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|counter-1|counter-64|receive|receive-exact|send|small-file|large-file|send-file ADDRESS";
+const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|receive-exact|send|small-file|large-file|send-file|proxy|bulk-proxy|spawn|calls|reads|appends|wal|background|counter|library ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|counter-1|counter-64|receive|receive-exact|send|small-file|large-file|send-file ADDRESS";
 
 fn main() -> ringwise::Result {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -57,6 +57,7 @@ fn main() -> ringwise::Result {
         }
         #[cfg(feature = "more-peers")]
         ("glommio", "background") => return Ok(on_glommio::serve_with_background(address)?),
+        ("ringwise", "wal") => return on_ringwise::serve_with_wal(address),
         ("ringwise", "counter") => return ringwise::block_on(counter::on_ringwise(address))?,
         ("tokio", "counter") => return counter::on_tokio(address),
         ("ringwise", "library") => return library::on_ringwise::serve(address),
@@ -78,7 +79,7 @@ fn main() -> ringwise::Result {
         ("spawn", []) => Workload::Operations(Operation::Spawn),
         ("calls", []) => Workload::Operations(Operation::Call(cpus[1 % cpus.len()])),
         ("reads", []) => storage::create_pages().map(|()| Workload::Operations(Operation::Read))?,
-        ("appends", []) => Workload::Operations(Operation::Append),
+        ("appends" | "wal", []) => Workload::Operations(Operation::Append),
         _ => return Err(USAGE.into()),
     };
     let serve = match role.as_str() {

@@ -6,14 +6,14 @@ use crate::files::{self, FileSender, TestFile};
 use crate::http;
 use crate::operations::{self, Operation, Runtime};
 use crate::server::Workload;
-use crate::storage::{LOG_PATH, PAGE_BYTES, PAGES_PATH, check_page};
+use crate::storage::{LOG_PATH, PAGE_BYTES, PAGES_PATH, check_log, check_page, record};
 use hyper_util::rt::TokioIo;
 use ringwise::app::App;
 use ringwise::fs::{AlignedBuffer, File};
 use ringwise::net::{TcpListener, TcpStream, copy_bidirectional};
 use ringwise::shards::Sharded;
 use ringwise::task::{Group, yield_now};
-use ringwise::{Builder, spawn};
+use ringwise::{Builder, spawn, wal::Wal};
 use std::{io, mem, net::SocketAddr, rc::Rc};
 
 pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
@@ -61,6 +61,27 @@ pub fn serve_with_background(address: SocketAddr, has_group: bool) -> ringwise::
         }
         spawn(background.clone().serve(client));
         Ok(())
+    })
+}
+
+/// Appends to the library's log, where the other servers have a hand-written group commit.
+pub fn serve_with_wal(address: SocketAddr) -> ringwise::Result {
+    accept(address, 1, async |mut client| {
+        let wal = Rc::new(Wal::open(LOG_PATH).await?);
+        let shared = wal.clone();
+        let append = async move |number| {
+            shared.append(&record(number)).expect("an append failed");
+            shared.sync().await.expect("a commit failed");
+        };
+        let count = operations::repeat::<Ringwise>(&mut client, append).await?;
+        let (mut reader, mut log) = (wal.read(wal.start()), Vec::new());
+        while let Some((_, record)) = reader.next().await? {
+            log.extend_from_slice(record);
+        }
+        check_log(&log, count);
+        wal.close().await?;
+        ringwise::fs::remove_dir_all(LOG_PATH).await?;
+        client.write_all(operations::DONE).await
     })
 }
 

@@ -5,9 +5,9 @@
 
 use crate::bulk::Stream;
 use crate::storage;
-use std::{io, str};
+use std::{fs, io, str};
 
-const DONE: &[u8] = b"+";
+pub const DONE: &[u8] = b"+";
 
 #[derive(Clone, Copy)]
 pub enum Operation {
@@ -56,14 +56,15 @@ pub async fn serve<R: Runtime>(mut client: impl Stream, operation: Operation) ->
             let writer = R::spawn(writer);
             let count = repeat::<R>(&mut client, append).await?;
             writer.await;
-            storage::check_log(count)?;
+            storage::check_log(&fs::read(storage::LOG_PATH)?, count);
+            fs::remove_file(storage::LOG_PATH)?;
         }
     }
     client.send(DONE).await
 }
 
 /// Serves the requests of a client. Each operation gets its own number, and the result is their count.
-async fn repeat<R: Runtime>(
+pub async fn repeat<R: Runtime>(
     client: &mut impl Stream,
     operation: impl AsyncFnMut(u64) + Clone + 'static,
 ) -> io::Result<u64> {

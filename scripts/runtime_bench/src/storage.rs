@@ -1,6 +1,6 @@
 //! The application code of direct reads and durable appends, which is the same on all runtimes. Its files are in the working directory.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::ops::Range;
 use tokio::sync::{mpsc, oneshot};
@@ -65,16 +65,14 @@ pub fn log(
     })
 }
 
-/// Checks that the log has each of `count` records once, and removes it.
-pub fn check_log(count: u64) -> io::Result<()> {
-    let log = fs::read(LOG_PATH)?;
+/// Checks that the log has each of `count` records once.
+pub fn check_log(log: &[u8], count: u64) {
     let mut records: Vec<_> = log.chunks(RECORD_BYTES).collect();
     records.sort_unstable();
     assert!(records.into_iter().eq((0..count).map(record)), "wrong log");
-    fs::remove_file(LOG_PATH)
 }
 
 /// Records sort in the order of their numbers.
-fn record(number: u64) -> [u8; RECORD_BYTES] {
+pub fn record(number: u64) -> [u8; RECORD_BYTES] {
     std::array::from_fn(|index| number.to_be_bytes()[index % 8])
 }
