@@ -46,8 +46,6 @@ mod timers;
 pub(crate) mod tokio_runtime;
 pub(crate) mod udp;
 mod user;
-#[cfg(feature = "tokio-runtime")]
-mod virtual_tokio;
 mod wait_list;
 
 pub(crate) use engine::Executor;

@@ -98,7 +98,7 @@ async fn run_client(nodes: Nodes, history: History<Operation, u64>) {
         sleep(Duration::from_millis(random() % 1500)).await;
         let Ok(mut stream) = connect(nodes.pick().0).await else { continue };
         for _ in 0..random() % 24 {
-            let (key, is_increase) = (random() % KEYS, random() % 3 > 0);
+            let (key, is_increase) = (random() % KEYS, !random().is_multiple_of(3));
             let call = history.begin((key, is_increase));
             let words = [if is_increase { "INCR" } else { "GET" }, &key.to_string()];
             match timeout(Duration::from_secs(12), ask(&mut stream, &words)).await {
@@ -180,6 +180,6 @@ async fn is_linearizable_under_faults(world: World) {
 
 #[ringwise::simulation(seeds = 16, faults = Faults::disastrous())]
 async fn is_linearizable_while_nodes_change(world: World) {
-    let founders = 3 + (world.seed() % 3 == 0) as u16;
+    let founders = 3 + u16::from(world.seed().is_multiple_of(3));
     check(world, founders, true).await;
 }

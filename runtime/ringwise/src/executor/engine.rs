@@ -5,6 +5,8 @@ mod poll_clock;
 mod polls;
 mod rounds;
 mod stopping;
+#[cfg(feature = "tokio-runtime")]
+mod virtual_tokio;
 
 use super::budget::Budget;
 use super::cooperation;
@@ -34,7 +36,7 @@ const THREAD_TIMER: TimerId = TimerId(2);
 const RELEASE_TIMER: TimerId = TimerId(3);
 /// Causes a turn in which the tokio runtime of a simulated process has work.
 #[cfg(feature = "tokio-runtime")]
-pub(super) const TOKIO_TIMER: TimerId = TimerId(4);
+const TOKIO_TIMER: TimerId = TimerId(4);
 
 /// A stream holds back output for at most this long while its task waits for another core.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(1);
@@ -63,7 +65,7 @@ pub(crate) struct Executor {
     yielded_before_turn: usize,
     shutdown: Shutdown,
     #[cfg(feature = "tokio-runtime")]
-    tokio: Option<super::virtual_tokio::VirtualTokio>,
+    tokio: Option<virtual_tokio::VirtualTokio>,
     /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
     entered: Option<Scope>,
 }
@@ -100,7 +102,7 @@ impl Executor {
             yielded_before_turn: 0,
             shutdown: Shutdown::new(core.process.board().clone()),
             #[cfg(feature = "tokio-runtime")]
-            tokio: super::virtual_tokio::VirtualTokio::new(cx),
+            tokio: virtual_tokio::VirtualTokio::new(cx),
             entered: (!core.is_simulated).then(|| core.enter()),
             core,
         }

@@ -15,7 +15,7 @@ const CORES_PER_WORKER: usize = 2;
 /// tokio wakes a worker for each new timer that is due before all others. With a timer of this period, longer timeouts wake nothing.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Simulations that do not intercept the clocks share this runtime. The others run tokio in [virtual time](super::virtual_tokio).
+/// Simulations that do not intercept the clocks share this runtime. The others run tokio in virtual time.
 static FOR_SIMULATIONS: LazyLock<Runtime> = LazyLock::new(|| build(1).expect("cannot start tokio's runtime"));
 
 /// Calls `run` within a new runtime. Then drops tokio's tasks, and waits up to the shutdown timeout for its blocking work, which includes

@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn every_effect_is_read_as_written_and_a_truncated_one_is_invalid() {
         let expiry = Some(WallTime::from_micros(u64::MAX - 1));
-        let slots = bitmap(&[SlotSet::from_ranges([0..=0, 16_383..=16_383]), SlotSet::from_ranges([9..=9])]);
+        let slots = bitmap(&[[0..=0, 16_383..=16_383], [0..=0, 9..=9]].map(SlotSet::from_ranges));
         assert!(slots_of(&slots).map(Slot::number).eq([0, 9, 16_383]));
         let moved = Move { from_database: 1, to_database: 2, keeps_source: false, from: b"old", to: b"new" };
         let position = Default::default();

@@ -3,7 +3,7 @@
 //! Each simulated process has a tokio runtime without threads, which its cores enter. At the end of each turn, a core runs that runtime
 //! until it would sleep, and sets a timer for the end of that sleep. As on a real machine, tokio's tasks run outside of any core.
 
-use super::engine::TOKIO_TIMER;
+use super::TOKIO_TIMER;
 use machine::{Context, CoreId, RuntimeStatus as _};
 use sim::host;
 use std::cell::{Cell, RefCell};
