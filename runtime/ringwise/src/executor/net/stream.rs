@@ -99,7 +99,7 @@ impl UnixStream {
     }
 }
 
-#[cfg(feature = "axum")]
+#[cfg(feature = "tokio-runtime")]
 impl WriteHalf {
     /// Queues bytes regardless of back-pressure, so the caller must bound them.
     pub(crate) fn write_without_waiting(&mut self, bytes: Vec<u8>) -> io::Result<()> {
