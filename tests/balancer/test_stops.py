@@ -366,7 +366,8 @@ def test_the_last_request_of_a_shutdown_gets_its_drain_timeout_and_later_ones_ar
             site.configure(PATIENT + SITE)
             site.run("reload")
         upload = close_ports_while_busy(balancer, stack)
-        assert is_refused(balancer.http)
+        # Each core closes its own listener, so another core may still accept for a moment.
+        until(lambda: is_refused(balancer.http), "all cores to close their ports")
         if origin == "top level":
             # The control is nginx's graceful stop, during a job that takes 12 s.
             nginx, address = start_nginx(tmp_path)

@@ -148,7 +148,8 @@ def test_functions_run_and_read_only_their_own_files(user, prepare, options, tmp
         return ask("POST", f"{service}/{route}", json={"payload": payload, **fields}, headers=headers).json()
 
     function = post("register_function", subprocess.getoutput, name="shell")["function_id"]
-    script = "exec 2>/dev/null; echo own > $TMPDIR/file; cat file /mnt/tokens ../../tokens /mnt/core-* /mnt/era-*/*"
+    script = "exec 2>/dev/null; echo own > $TMPDIR/file; cp $TMPDIR/file file"
+    script += "; cat file /mnt/tokens ../../tokens /mnt/core-* /mnt/era-*/*"
     script += "; ls /dev/shm/ringwise-worker-*/*/file; rm file"
     task = post("execute_function", ((script,), {}), function_id=function)["task_id"]
     result = ask("GET", f"{service}/result/{task}?wait={WAIT_SECONDS_MAX}", headers=headers).json()["result"]

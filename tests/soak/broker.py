@@ -93,6 +93,6 @@ class Broker(Service):
         # The segments of a partition are numbered from 0, and only a compaction removes one.
         def removed_segments():
             partitions = (folder for folder in self.data.iterdir() if folder.is_dir())
-            return sum(min(int(file.stem) for file in folder.glob("*.log")) for folder in partitions)
+            return sum(min(int(file.stem) for file in folder.glob("[0-9]*.wal")) for folder in partitions)
 
         return {"compacted segments": until(removed_segments, "a compaction")}
