@@ -38,8 +38,8 @@ pub(crate) struct LimitOptions {
           default_value = "256mb", value_parser = share)]
     pub(crate) max_memory_clients: MemoryShare,
     /// Limits on one client's unread replies, for each CLASS of client: normal, replica (other nodes) or pubsub. A client
-    /// that reaches HARD is paused, and is disconnected if it then reads nothing for 10 s. A client that stays above SOFT
-    /// for more than SECONDS is also disconnected. A size of 0 means no limit
+    /// that reaches HARD is paused, and is disconnected if it then reads nothing for 10 s. A subscriber that reaches HARD
+    /// is disconnected at once. A client that stays above SOFT for more than SECONDS is also disconnected. A size of 0 means no limit
     #[arg(long, env = "RINGWISE_CLIENT_OUTPUT_BUFFER_LIMIT", value_name = "CLASS HARD SOFT SECONDS",
           default_value = "normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60", value_parser = output)]
     pub(crate) client_output_buffer_limit: OutputLimits,
