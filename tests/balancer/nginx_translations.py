@@ -101,10 +101,15 @@ LOCATIONS = {
         | dict.fromkeys(["/.env", "/.git/.well-known", "/.well-known/.secret", "/.well-known/../.env"], 403),
     ),
     "request-uri": Translation(
-        f"location / {{ if ($request_uri = /old) {{ return 301 /new#top; }} {PROXY} }}",
+        f"""if ($request_uri = /old) {{ return 301 /new#top; }}
+        if ($request_uri ~ "^[^?]*//") {{ return 301 $uri; }}
+        location / {{ {PROXY} }}""",
         WEB,
-        ["path = '=/old', query = '^$', location = '/new#top', respond = 301"],
-        {"/old": 301, "/old?a": 200},
+        [
+            "raw-path = '^/old$', query = '^$', location = '/new#top', respond = 301",
+            "raw-path = '//', location = '{path}?', respond = 301",
+        ],
+        {"/old": 301, "/old?a": 200, "/%6fld": 200, "/a//b?c": 301, "//a": 301, "/a?b//c": 200},
     ),
     "if": Translation(
         f"location / {{ if ($http_x_key != secret) {{ return 403; }} if ($arg_old) {{ return 410; }} {PROXY} }}",

@@ -184,3 +184,41 @@ def test_a_client_needs_a_certificate_as_in_nginx():
             for scheme in ["https", "http"]:
                 curl(authority, f"{scheme}://localhost:{port}/stranger")
         assert "/stranger" not in site.replica.begun
+
+
+def test_a_route_for_one_scheme_redirects_any_host_as_nginx_does():
+    authority, port, their_port = Authority(), claim(), claim()
+    pair = authority.issue("localhost")
+    route = "{ scheme = 'http', location = 'https://{host}/b?', respond = 301 }"
+    with serving(f"[app.site]\nREPLICA\nroute = [{route}]", "--tls-port", str(port), *pair.server_options()) as site:
+        servers = f"""server {{ LISTEN; return 301 https://$host/b; }}
+        server {{
+            listen 127.0.0.1:{their_port} ssl; ssl_certificate {pair.cert}; ssl_certificate_key {pair.key};
+            location / {{ proxy_pass http://{site.replica.address}; }}
+        }}"""
+        for plain, secure in [(site.balancer.http, port), (start_nginx(site, servers), their_port)]:
+            response = fetch(plain, "/a?c", {"Host": "other.example:8080", "X-Forwarded-Proto": "https"})
+            assert (response.status, response.headers["Location"]) == (301, "https://other.example/b")
+            assert fetch(plain, "/", {"Host": "a.example/b@c"}).status == 400
+            assert curl(authority, f"https://localhost:{secure}/a") == ["200"]
+
+
+def test_a_trusted_proxy_reports_the_scheme_for_a_route():
+    config = "trusted-proxy = '127.0.0.1'\n[app.site]\nREPLICA\nroute = [{ scheme = 'http', deny = 'all' }]"
+    with serving(config) as site:
+        status = lambda scheme: site.get("/", {"X-Forwarded-For": "10.0.0.1", "X-Forwarded-Proto": scheme}).status
+        assert [status("https"), status("http"), status("https")] == [200, 403, 200]
+
+
+@pytest.mark.parametrize(
+    ("route", "problem"),
+    [
+        ("raw-path = '^/admin', deny = 'all'", "a raw path has too many spellings"),
+        ("query = 'admin', deny = 'all'", "a query has too many spellings"),
+        ("pattern = '^/a/(.*)', files = '.', fallback = '/$1.html'", "a fallback has no groups"),
+        ("rewrite = '/{host}'", "in a URL {host}"),
+    ],
+)
+def test_a_route_that_would_mislead_is_refused(route, problem):
+    with configured(f"[app.site]\nreplica-address = 'http://127.0.0.1:1'\nroute = [{{ {route} }}]") as site:
+        assert problem in site.run("check", status=2)

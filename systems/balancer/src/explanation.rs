@@ -32,7 +32,7 @@ pub fn explain(config: &Config, head: &RequestHead<'_>, is_https: bool) -> Vec<S
 }
 
 fn explain_in(config: &Config, stripped: &str, head: &RequestHead<'_>, is_https: bool) -> Vec<String> {
-    let routes = Routes::new(config, stripped);
+    let routes = Routes::new(config, stripped, is_https);
     let Ok(mut selection) = routes.select(head) else { return vec![format!("result: {BAD_PATH}")] };
     let number = (selection.route < config.handling.routes.len()).then_some(selection.route + 1);
     let config = routes.config(selection.route);

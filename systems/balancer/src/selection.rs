@@ -36,6 +36,8 @@ pub(crate) struct Routes {
     mounts: Mounts,
     /// The prefix that the application removes from paths. It may be empty.
     stripped: Box<[u8]>,
+    /// The scheme of the requests that these routes are for.
+    is_https: bool,
     /// Whether the path makes a difference.
     reads_path: bool,
     pub(crate) has_internal_route: bool,
@@ -62,7 +64,7 @@ pub(crate) struct Selection {
 }
 
 impl Routes {
-    pub(crate) fn new(config: &Config, stripped: &str) -> Self {
+    pub(crate) fn new(config: &Config, stripped: &str, is_https: bool) -> Self {
         let mut own = config.clone();
         let mut routes = core::mem::take(&mut own.handling.routes);
         let handling = &own.handling;
@@ -95,6 +97,7 @@ impl Routes {
             mounts: Mounts::new(&routes, stripped.as_bytes()),
             stripped: stripped.as_bytes().into(),
             routes,
+            is_https,
             reads_path,
         }
     }
@@ -120,8 +123,12 @@ impl Routes {
     /// Returns the routes that match a request with one form of its path. The application's own entry is always the last.
     fn matching(&self, head: &RequestHead<'_>, path: &[u8]) -> Matches {
         let mut found = self.matching_path(path);
-        found.exact.retain(|route| self.routes[*route].matcher.matches_head(head, Comparison::Exact));
-        found.loose.retain(|route| self.routes[*route].matcher.matches_head(head, Comparison::Loose));
+        found
+            .exact
+            .retain(|route| self.routes[*route].matcher.matches_head(head, self.is_https, Comparison::Exact));
+        found
+            .loose
+            .retain(|route| self.routes[*route].matcher.matches_head(head, self.is_https, Comparison::Loose));
         found
     }
 
@@ -348,9 +355,8 @@ impl Selection {
     fn fill_templates(&mut self, route: &InnerRoute, head: &RequestHead<'_>) -> Result<(), BadPath> {
         let InnerRoute { matcher, config, .. } = route;
         let handling = &config.handling;
-        let fill = |template: &Template| {
-            template.fill(&self.path, head.path(), matcher.captures(&self.path).as_ref(), head.query())
-        };
+        let fill =
+            |template: &Template| template.fill(head, &self.path, matcher.captures(&self.path).as_ref());
         self.location = handling.fixed.as_ref().and_then(|fixed| fixed.location.as_ref()).map(fill);
         self.rewritten = match &handling.rewrite {
             None => return Ok(()),

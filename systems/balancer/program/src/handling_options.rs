@@ -292,6 +292,7 @@ fn fallback(text: &str) -> Result<Fallback, String> {
         // These are habits from nginx's `try_files`.
         "=404" => Err("write `none` for status 404".into()),
         "$uri" | "$uri/" | "{path}/" => Err("omit this entry: the path and its index are always tried first".into()),
+        path if path.split('$').skip(1).any(|rest| rest.starts_with(char::is_numeric)) => Err("a fallback has no groups: use `rewrite`, whose result is the {path} here".into()),
         path if path.contains('?') => Err("omit the query: a script always gets that of the request".into()),
         list if list.contains("{path}") && [" /", " {", " ="].iter().any(|gap| list.contains(gap)) => {
             Err(r#"write several entries as a list, such as ["{path}.html", "/index.html"]"#.into())

@@ -9,7 +9,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-const CONDITIONS: [&str; 5] = ["path", "pattern", "query", "method", "header"];
+const CONDITIONS: [&str; 7] = ["path", "pattern", "raw-path", "query", "scheme", "method", "header"];
 /// A request that a route sends to another application gets these settings from the route.
 const OF_THE_ROUTE: [&str; 9] = [
     "body-max",

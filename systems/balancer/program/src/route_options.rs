@@ -12,7 +12,11 @@ pub(super) struct RouteKeys {
     #[arg(long)]
     pub(super) pattern: Option<Pattern>,
     #[arg(long)]
+    pub(super) raw_path: Option<Pattern>,
+    #[arg(long)]
     pub(super) query: Option<Pattern>,
+    #[arg(long, value_parser = ["http", "https"])]
+    pub(super) scheme: Option<String>,
     #[arg(long, value_delimiter = ',', value_parser = method)]
     pub(super) method: Vec<Box<str>>,
     #[arg(long)]

@@ -79,8 +79,9 @@ pub(super) fn check_targets(sections: &[Section]) -> Result<(), ExitError> {
 
 impl RouteKeys {
     fn matcher(&self) -> Matcher {
-        let Self { path, pattern, query, method, header, .. } = self.clone();
-        Matcher { paths: path, pattern, query, methods: method, headers: header }
+        let Self { path, pattern, raw_path, query, scheme, method, header, .. } = self.clone();
+        let is_https = scheme.map(|scheme| scheme == "https");
+        Matcher { paths: path, pattern, raw_path, query, is_https, methods: method, headers: header }
     }
 }
 
@@ -141,8 +142,13 @@ impl RouteSection {
                 return Err((key, format!("{key} uses a group that `pattern` does not have")));
             }
         }
-        if self.keys.query.is_some() && sets_access(&self.place) {
-            return Err(("query", "a query has too many spellings to select an access rule".into()));
+        if let Some(key) = ["raw-path", "query"].into_iter().find(|key| self.place.sets(key))
+            && sets_access(&self.place)
+        {
+            return Err((
+                key,
+                format!("a {} has too many spellings to select an access rule", key.replace('-', " ")),
+            ));
         }
         if rewrite.as_ref().is_some_and(Template::is_url) {
             return Err(("rewrite", "rewrite takes a path; to redirect the client, use `location`".into()));

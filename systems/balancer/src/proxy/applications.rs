@@ -33,8 +33,10 @@ pub(crate) struct App {
     pub(super) is_plain: bool,
     /// Whether the application or any of its routes has `https-redirect`.
     pub(super) may_redirect_to_https: bool,
-    /// A plain application has no routes until a request needs them.
-    routes: OnceCell<Arc<Routes>>,
+    /// Whether a route has a condition on the scheme.
+    has_schemes: bool,
+    /// The routes for HTTP, and those for HTTPS if they differ. A plain application has none until a request needs them.
+    routes: [OnceCell<Arc<Routes>>; 2],
     /// The prefix that is removed from paths. It may be empty.
     pub(super) stripped: Box<str>,
     pub(super) metrics: AppMetrics,
@@ -54,7 +56,8 @@ impl App {
             config,
             is_plain: true,
             may_redirect_to_https: false,
-            routes: OnceCell::new(),
+            has_schemes: false,
+            routes: Default::default(),
             stripped: Box::default(),
             metrics: AppMetrics::default(),
             failure_log: FailureLog::default(),
@@ -78,20 +81,23 @@ impl App {
         self.may_redirect_to_https = config.traffic.https_redirect.is_some()
             || config.handling.routes.iter().any(|route| route.config.traffic.https_redirect.is_some());
         self.is_plain = self.stripped.is_empty() && config.handling.is_plain() && !has_variables();
+        self.has_schemes = config.handling.routes.iter().any(|route| route.matcher.is_https.is_some());
         self.config = config;
-        self.routes.take();
+        self.routes = Default::default();
         if !self.is_plain {
-            self.routes();
+            self.routes(|| false);
         }
     }
 
-    pub(super) fn routes(&self) -> &Arc<Routes> {
-        self.routes.get_or_init(|| Routes::new(&self.config, &self.stripped).into())
+    pub(super) fn routes(&self, is_https: impl FnOnce() -> bool) -> &Arc<Routes> {
+        let is_https = self.has_schemes && is_https();
+        self.routes[usize::from(is_https)]
+            .get_or_init(|| Routes::new(&self.config, &self.stripped, is_https).into())
     }
 
     /// Returns the status of `https-redirect` in the route of a plain request. The application decides for an invalid path.
     pub(super) fn https_redirect(&self, head: &RequestHead<'_>) -> Option<u16> {
-        let routes = self.routes();
+        let routes = self.routes(|| false);
         let config = routes.select(head).map_or(&self.config, |selection| routes.config(selection.route));
         config.traffic.https_redirect
     }

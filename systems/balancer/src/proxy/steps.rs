@@ -151,7 +151,8 @@ impl Proxy {
         let app = &self.apps[client.app];
         // A request has a plan already only after an internal redirect.
         let former_routes = client.plan.as_ref().map(|former| former.routes.clone());
-        let routes = former_routes.as_ref().unwrap_or_else(|| app.routes());
+        let routes =
+            former_routes.as_ref().unwrap_or_else(|| app.routes(|| client.address.is_https(&head.fields)));
         let Ok(mut selection) = routes.select(head) else {
             self.reject(conn, 400, BAD_PATH, cx);
             return false;

@@ -93,7 +93,8 @@ impl Earlier<'_> {
 impl<'a> EarlierRoutes<'a> {
     /// Adds the next route. `number` must be greater than those of the routes so far.
     pub fn push(&mut self, number: usize, matcher: &'a Matcher) {
-        if matcher.query.is_some() || !matcher.headers.is_empty() {
+        let Matcher { raw_path, query, is_https, headers, .. } = matcher;
+        if raw_path.is_some() || query.is_some() || is_https.is_some() || !headers.is_empty() {
             return;
         }
         let position = self.routes.len();

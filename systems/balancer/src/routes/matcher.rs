@@ -12,8 +12,12 @@ pub struct Matcher {
     pub paths: Vec<PathCondition>,
     /// A regular expression for the path.
     pub pattern: Option<Pattern>,
+    /// A regular expression for the path before its normalization.
+    pub raw_path: Option<Pattern>,
     /// A regular expression for the query, as the client has sent it.
     pub query: Option<Pattern>,
+    /// Whether the visitor must use HTTPS, or must use plain HTTP.
+    pub is_https: Option<bool>,
     /// Methods in upper case. `GET` includes `HEAD`.
     pub methods: Vec<Box<str>>,
     /// Headers, all of which must match.
@@ -29,12 +33,23 @@ pub(crate) enum Comparison {
 }
 
 impl Matcher {
-    pub(crate) fn matches(&self, head: &RequestHead<'_>, path: &[u8], comparison: Comparison) -> bool {
-        self.matches_path(path, comparison) && self.matches_head(head, comparison)
+    pub(crate) fn matches(
+        &self,
+        head: &RequestHead<'_>,
+        is_https: bool,
+        path: &[u8],
+        comparison: Comparison,
+    ) -> bool {
+        self.matches_path(path, comparison) && self.matches_head(head, is_https, comparison)
     }
 
-    /// Whether a request meets the conditions that do not concern its path.
-    pub(crate) fn matches_head(&self, head: &RequestHead<'_>, comparison: Comparison) -> bool {
+    /// Whether a request meets the conditions that do not concern its normalized path.
+    pub(crate) fn matches_head(
+        &self,
+        head: &RequestHead<'_>,
+        is_https: bool,
+        comparison: Comparison,
+    ) -> bool {
         // Django and Symfony convert a method to upper case.
         let is_sent = |method: &str| match comparison {
             Comparison::Exact => method == head.method.as_str(),
@@ -42,6 +57,8 @@ impl Matcher {
         };
         let has_method = |method: &str| is_sent(method) || (method == "GET" && is_sent("HEAD"));
         (self.methods.is_empty() || self.methods.iter().any(|method| has_method(method)))
+            && self.is_https.is_none_or(|wanted| wanted == is_https)
+            && self.raw_path.as_ref().is_none_or(|path| path.exact.is_match(head.path().as_bytes()))
             && self
                 .query
                 .as_ref()

@@ -1,11 +1,13 @@
 //! The text of a rewritten path or a `Location`, with parts of the request's path inserted.
 
+use crate::routing::host_name;
 use regex::bytes::Captures;
 use std::str::FromStr;
+use wire::http::RequestHead;
 use wire::http::path::encode;
 
 /// A path or URL in which `{path}` stands for the request's normalized path, and `$0` to `$9` for the groups of the route's pattern.
-/// As in nginx, a final `?` drops the request's query.
+/// A URL may have `{host}`, which is the request's host without its port. As in nginx, a final `?` drops the request's query.
 #[derive(Clone, Debug)]
 pub struct Template {
     parts: Vec<Part>,
@@ -15,6 +17,7 @@ pub struct Template {
 #[derive(Clone, Debug)]
 enum Part {
     Text(String),
+    Host,
     Path,
     Group(usize),
 }
@@ -41,15 +44,9 @@ impl Template {
         self.parts.iter().any(|part| matches!(part, Part::Text(text) if text.contains('#')))
     }
 
-    /// Fills the template, and adds the request's query before any fragment. The inserted text is percent-encoded, so it cannot add a query
-    /// or a line. A path begins with exactly one slash, so it cannot name another host. `sent` is the path before normalization.
-    pub(crate) fn fill(
-        &self,
-        path: &[u8],
-        sent: &str,
-        groups: Option<&Captures<'_>>,
-        query: Option<&str>,
-    ) -> String {
+    /// Fills the template, and adds the request's query before any fragment. The inserted path is percent-encoded, so it cannot add a query
+    /// or a line. A path begins with exactly one slash, so it cannot name another host. `path` is the normalized path of `head`.
+    pub(crate) fn fill(&self, head: &RequestHead<'_>, path: &[u8], groups: Option<&Captures<'_>>) -> String {
         let mut filled = String::new();
         for (index, part) in self.parts.iter().enumerate() {
             // Servlet containers ignore the rest of a segment after a semicolon, which could be a suffix such as `.png`.
@@ -59,13 +56,16 @@ impl Template {
                 .is_none_or(|next| matches!(next, Part::Text(text) if text.starts_with(['/', '?', '#'])));
             let mut append = |text: &[u8]| {
                 if ends_segment {
-                    insert(text, sent, &mut filled);
+                    insert(text, head.path(), &mut filled);
                 } else {
                     encode(text, &mut filled);
                 }
             };
             match part {
                 Part::Text(text) => filled.push_str(text),
+                // The parser has validated the host. Without one, the path would become the URL's host.
+                Part::Host => filled
+                    .push_str(host_name(head.host.filter(|host| !host.is_empty()).unwrap_or("localhost"))),
                 Part::Path => append(path),
                 Part::Group(number) => {
                     let group = groups.and_then(|groups| groups.get(*number));
@@ -76,7 +76,7 @@ impl Template {
         if !self.is_url() {
             filled = format!("/{}", filled.trim_start_matches('/'));
         }
-        if let Some(query) = query.filter(|query| self.keeps_query && !query.is_empty()) {
+        if let Some(query) = head.query().filter(|query| self.keeps_query && !query.is_empty()) {
             let fragment = filled.split_off(filled.find('#').unwrap_or(filled.len()));
             filled.push(if filled.contains('?') { '&' } else { '?' });
             filled.extend([query, &fragment]);
@@ -117,8 +117,9 @@ impl FromStr for Template {
         while !text.is_empty() {
             let (part, length) = match text.as_bytes() {
                 [b'$', digit @ b'0'..=b'9', ..] => (Part::Group(usize::from(digit - b'0')), 2),
+                _ if text.starts_with("{host}") && whole.starts_with("http") => (Part::Host, "{host}".len()),
                 _ if text.starts_with("{path}") => (Part::Path, "{path}".len()),
-                [b'$' | b'{', ..] => return Err("the only placeholders are {path} and $0 to $9; the query is appended by itself, and https-redirect leads to HTTPS".into()),
+                [b'$' | b'{', ..] => return Err("the only placeholders are {path}, $0 to $9, and in a URL {host}; the query is appended by itself, and https-redirect leads to HTTPS".into()),
                 _ => {
                     let length = text.find(['$', '{']).unwrap_or(text.len());
                     (Part::Text(text[..length].into()), length)

@@ -94,8 +94,9 @@ impl Routes {
         {
             let found = self.matching(head, path);
             for (routes, comparison) in [(found.exact, Exact), (found.loose, Loose)] {
-                let matches =
-                    |route: usize, path: &[u8]| self.routes[route].matcher.matches(head, path, comparison);
+                let matches = |route: usize, path: &[u8]| {
+                    self.routes[route].matcher.matches(head, self.is_https, path, comparison)
+                };
                 let is_waived = |kind: &Kind, route| {
                     directory.as_ref().is_some_and(|directory| matches(route, directory))
                         || self.has_exception(head, selection, answer, kind, route)
@@ -122,7 +123,8 @@ impl Routes {
         kind: &Kind,
         guarding: usize,
     ) -> bool {
-        let matches = |route: usize, path: &[u8]| self.routes[route].matcher.matches(head, path, Exact);
+        let matches =
+            |route: usize, path: &[u8]| self.routes[route].matcher.matches(head, self.is_https, path, Exact);
         let Some(deciding) = kind.first(&self.matching(head, &selection.path).exact) else { return false };
         let is_handling = deciding == selection.route;
         let is_overridden = matches(guarding, &selection.path);
@@ -238,9 +240,11 @@ impl Routes {
                 // A route for all remaining paths leaves the scripts to the routes before it.
                 let is_for_all = matcher.matches_path(&[&self.stripped, ANY_NAME].concat(), Exact);
                 let is_covered = (has_path(file) && !has_path(ANY_NAME))
-                    || (matcher.matches(head, &address, Exact) && !is_for_all);
+                    || (matcher.matches(head, self.is_https, &address, Exact) && !is_for_all);
                 is_covered
-                    && !self.routes[..mount.route].iter().any(|earlier| names_script(earlier, head, &address))
+                    && !self.routes[..mount.route]
+                        .iter()
+                        .any(|earlier| names_script(earlier, head, self.is_https, &address))
             };
             let location = [&own.root, file].concat();
             let by_file = self.mounts_with(&location).map(|(mount, _)| mount);
@@ -273,11 +277,11 @@ fn file_name(path: &[u8]) -> Option<&[u8]> {
 }
 
 /// Whether a route runs this very script, and not also those with similar names.
-fn names_script(route: &InnerRoute, head: &RequestHead<'_>, address: &[u8]) -> bool {
+fn names_script(route: &InnerRoute, head: &RequestHead<'_>, is_https: bool, address: &[u8]) -> bool {
     let Some((script, _)) = split_script(address) else { return false };
     let stem = script.len() - ".php".len();
     let similar = [&script[..stem], &script[stem - 1..]].concat();
     route.config.handling.files.as_ref().is_none_or(|files| files.runs_scripts)
-        && route.matcher.matches(head, script, Exact)
+        && route.matcher.matches(head, is_https, script, Exact)
         && !route.matcher.matches_path(&similar, Exact)
 }
