@@ -18,8 +18,11 @@ const EVENT_NANOS_MAX: u64 = 20_000;
 /// Returns the kind of event that a step in the trace describes. The step's name has the form `on_<event> ...`. Returns `None` for
 /// `on_start`, which is not a timed event.
 fn event_of(step: &str) -> Option<machine::Event> {
-    let name = step.split(' ').next()?.strip_prefix("on_")?;
-    machine::Event::ALL.into_iter().find(|event| event.name() == name)
+    let name = step.strip_prefix("on_")?;
+    let is_named = |event: &machine::Event| {
+        matches!(name.strip_prefix(event.name()).map(str::as_bytes), Some([] | [b' ', ..]))
+    };
+    machine::Event::ALL.into_iter().find(is_named)
 }
 
 impl<S: Service> Simulation<S> {
@@ -78,9 +81,7 @@ impl<S: Service> Simulation<S> {
             let Core { shard, context, .. } = self.core_mut(node, core);
             shard.on_event_timed(EventTiming { event, count: 1, took }, context);
         }
-        for request in core::mem::take(&mut self.core_mut(node, core).context.requests) {
-            self.carry_out(node, core, request);
-        }
+        self.carry_out_requests(node, core);
         self.check_for_panic(node);
         if drained && !was_drained {
             self.check_shutdown(node, now.at);
@@ -179,6 +180,15 @@ impl<S: Service> Simulation<S> {
             spent.between(EVENT_NANOS_MIN, EVENT_NANOS_MAX)
         };
         core::time::Duration::from_nanos(nanos)
+    }
+
+    fn carry_out_requests(&mut self, node: NodeId, core: CoreId) {
+        let mut requests = core::mem::take(&mut self.core_mut(node, core).context.requests);
+        requests.drain(..).for_each(|request| self.carry_out(node, core, request));
+        // The vector is kept for the next call. It takes any requests that have been made meanwhile.
+        let context = &mut self.core_mut(node, core).context;
+        requests.append(&mut context.requests);
+        context.requests = requests;
     }
 
     fn carry_out(&mut self, node: NodeId, core: CoreId, request: Request) {
