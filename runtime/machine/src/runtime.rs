@@ -39,6 +39,9 @@ pub trait RuntimeRequests {
     /// [`now`](crate::Context::now) if that has become stale.
     fn end_event_part(self, name: &dyn Display);
 
+    /// Returns true if I/O is known to be waiting for the next turn. It makes no system call, so with epoll it is always false.
+    fn has_pending_io(self) -> bool;
+
     /// Like [`listen`](crate::Context::listen), for other nodes or workers. They are still accepted when clients are refused for lack of
     /// descriptors.
     fn listen_for_nodes(self, at: impl Into<Address>) -> ListenerId;

@@ -346,6 +346,11 @@ impl<M: Message> RuntimeRequests for &mut CoreContext<M> {
         }
     }
 
+    #[inline]
+    fn has_pending_io(self) -> bool {
+        self.ring.has_pending_io()
+    }
+
     fn listen_for_nodes(self, at: impl Into<Address>) -> ListenerId {
         self.start_listening_for_nodes(at.into())
     }

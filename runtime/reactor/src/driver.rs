@@ -145,6 +145,23 @@ impl Ring {
         }
     }
 
+    /// epoll cannot tell without a system call, so it returns false here and in [`is_idle`](Self::is_idle).
+    #[inline(always)]
+    pub(crate) fn has_pending_io(&mut self) -> bool {
+        match self {
+            Self::Uring(uring) => uring.has_pending_io(),
+            Self::Epoll(_) => false,
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_idle(&mut self) -> bool {
+        match self {
+            Self::Uring(uring) => uring.is_idle(),
+            Self::Epoll(_) => false,
+        }
+    }
+
     /// Returns the number of calls of `io_uring_enter` or `epoll_wait`.
     pub(crate) fn enters(&self) -> u64 {
         match self {

@@ -95,6 +95,7 @@ impl Uring {
             .setup_single_issuer()
             .setup_defer_taskrun()
             .setup_coop_taskrun()
+            .setup_taskrun_flag()
             .setup_cqsize(COMPLETIONS)
             .build(SUBMISSIONS)?;
         // SAFETY: no pointer argument is passed. A kernel that does not know the flag refuses the call.
@@ -397,6 +398,19 @@ impl Uring {
     /// Whether no completions are ready.
     pub(crate) fn is_quiet(&mut self) -> bool {
         self.aside.is_empty() && self.uring.completion().is_empty()
+    }
+
+    /// Whether a request has completed, or would complete in the next call of [`enter`](Self::enter). This needs no system call.
+    #[inline]
+    pub(crate) fn has_pending_io(&mut self) -> bool {
+        let has_deferred_work = self.uring.submission().taskrun();
+        has_deferred_work || !self.is_quiet()
+    }
+
+    /// Whether a call of [`enter`](Self::enter) that does not wait would have no effect.
+    pub(crate) fn is_idle(&mut self) -> bool {
+        let queue = self.uring.submission();
+        queue.is_empty() && !queue.taskrun() && !queue.cq_overflow()
     }
 
     /// Whether enough completions are ready that another system call is not worthwhile.

@@ -60,6 +60,8 @@ impl ThreadPool {
         }
         self.start_threads_for(1, self.stack_bytes, &mut state)?;
         state.waiting.push_back(Box::new(job));
+        // The woken thread often runs at once on this CPU, and would then have to wait for the lock.
+        drop(state);
         self.job_queued.notify_one();
         Ok(())
     }

@@ -353,7 +353,8 @@ impl<S: Service> Core<S> {
         // Call `io_uring_enter` even if a few completions are ready. Some requests, such as polls of a busy pipe, always
         // complete immediately. Many others complete only during that call, and would starve if a single ready completion made the core
         // skip the call. With a small pool of buffers, the failures of starved receives alone could be enough in every turn.
-        if !self.cx.ring.has_enough() || self.buffers.is_kept_small() {
+        // The call is needless, however, if there is nothing to submit and the kernel reports no deferred work.
+        if !self.cx.ring.is_idle() && (!self.cx.ring.has_enough() || self.buffers.is_kept_small()) {
             self.cx.ring.enter(None);
         }
     }

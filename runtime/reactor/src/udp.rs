@@ -1,35 +1,45 @@
 //! Executes a service's [requests for UDP sockets](machine::udp). The ring reports when a socket is ready, and the core then makes
-//! non-blocking calls, so the kernel never holds a buffer of ours.
-//!
-//! A socket receives and sends at most [`BATCH_MAX`] datagrams between two polls, so the other sockets are served in between.
+//! non-blocking calls, so the kernel never holds a buffer of ours. Tasks make most of these calls [directly](DirectUdp).
 
 mod requests;
 
-use machine::udp::{BATCH_MAX, Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest};
+use machine::udp::{
+    BATCH_MAX, Datagram, DirectUdp, UdpAddresses, UdpId, UdpOptions, UdpRequest, unless_blocked,
+};
 use socket2::{Domain, Type};
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
-
-/// The length field of a datagram has 16 bits.
-const DATAGRAM_BYTES_MAX: usize = 1 << 16;
+use std::sync::Arc;
 
 #[derive(Default)]
 pub(crate) struct UdpSockets {
     sockets: BTreeMap<UdpId, Socket>,
     /// The requests to bind a port that a closing socket still has.
     postponed: BTreeMap<UdpId, UdpRequest>,
-    /// Empty until the first receive.
-    buffer: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct SharedSocket(UdpSocket);
+
+impl DirectUdp for SharedSocket {
+    fn send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
+        self.0.send_to(bytes, to)
+    }
+
+    fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.0.recv_from(buffer)
+    }
 }
 
 struct Socket {
-    socket: UdpSocket,
+    socket: Arc<SharedSocket>,
     address: SocketAddr,
     is_receiving: bool,
     /// The datagram that waits for a poll.
     unsent: Option<Datagram>,
+    /// The runtime sends at most this many datagrams before the next poll, so that the other sockets are served in between.
     sends_left: usize,
     /// A security policy has refused an option. The next send reports this.
     option_error: Option<io::Error>,
@@ -71,7 +81,7 @@ impl Socket {
         let socket = UdpSocket::from(socket);
         let address = socket.local_addr()?;
         Ok(Self {
-            socket,
+            socket: Arc::new(SharedSocket(socket)),
             address,
             is_receiving: false,
             unsent: None,
@@ -82,27 +92,19 @@ impl Socket {
     }
 
     fn connect(&self, to: SocketAddr) -> io::Result<UdpAddresses> {
-        self.socket.connect(to)?;
-        Ok(UdpAddresses { local: self.socket.local_addr()?, peer: self.socket.peer_addr().ok() })
+        self.socket.0.connect(to)?;
+        Ok(UdpAddresses { local: self.socket.0.local_addr()?, peer: self.socket.0.peer_addr().ok() })
     }
 
     /// The default TTL is a setting of the system.
     fn initial_options(&self) -> UdpOptions {
-        let ttl = self.socket.ttl().ok().and_then(|ttl| NonZeroU8::new(ttl as u8));
+        let ttl = self.socket.0.ttl().ok().and_then(|ttl| NonZeroU8::new(ttl as u8));
         UdpOptions { ttl: ttl.unwrap_or(UdpOptions::DEFAULT.ttl), ..UdpOptions::DEFAULT }
     }
 
     fn set_options(&mut self, UdpOptions { broadcast, ttl }: UdpOptions) {
         self.option_error =
-            self.socket.set_broadcast(broadcast).and(self.socket.set_ttl(ttl.get().into())).err();
-    }
-
-    fn receive_batch(&self, buffer: &mut [u8]) -> Vec<io::Result<Datagram>> {
-        let receive = || {
-            let received = unless_blocked(self.socket.recv_from(buffer))?;
-            Some(received.map(|(length, peer)| Datagram { peer, bytes: buffer[..length].to_vec() }))
-        };
-        std::iter::from_fn(receive).take(BATCH_MAX).collect()
+            self.socket.0.set_broadcast(broadcast).and(self.socket.0.set_ttl(ttl.get().into())).err();
     }
 
     /// Returns `None` if the datagram must wait for a poll.
@@ -112,12 +114,5 @@ impl Socket {
             return Some(Err(error));
         }
         unless_blocked(self.socket.send_to(&datagram.bytes, datagram.peer).map(drop))
-    }
-}
-
-fn unless_blocked<T>(result: io::Result<T>) -> Option<io::Result<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::WouldBlock => None,
-        result => Some(result),
     }
 }

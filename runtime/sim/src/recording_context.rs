@@ -253,6 +253,7 @@ impl<M> RuntimeRequests for &mut RecordingContext<M> {
         set_buffer_budget(self, _: usize);
         descriptor_reserve(self, _: ReserveRequest);
         end_event_part(self, _: &dyn Display);
+        has_pending_io(self) -> bool;
         take_forwarded_call(self, _: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
         resolve(self, _: Ticket, _: &str);
     }

@@ -1,12 +1,13 @@
 //! Starts the requests of UDP sockets, and handles the completions of their polls.
 
-use super::{DATAGRAM_BYTES_MAX, Socket};
+use super::{SharedSocket, Socket};
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
-use machine::udp::{BATCH_MAX, Datagram, UdpEvent, UdpId, UdpRequest};
+use machine::udp::{BATCH_MAX, Datagram, UdpBinding, UdpEvent, UdpId, UdpRequest};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
+use std::sync::Arc;
 
 impl<M> CoreContext<M> {
     pub(crate) fn start_udp_request(&mut self, id: UdpId, request: UdpRequest) {
@@ -25,7 +26,7 @@ impl<M> CoreContext<M> {
                 let socket = self.udp.get(id);
                 assert!(!socket.is_receiving, "a socket has one receive at a time");
                 socket.is_receiving = true;
-                self.ring.poll_once(socket.socket.as_raw_fd(), libc::POLLIN, tag_of(Op::UdpReadable, id));
+                self.ring.poll_once(socket.socket.0.as_raw_fd(), libc::POLLIN, tag_of(Op::UdpReadable, id));
             }
             UdpRequest::Send(datagram) => self.send_datagram(id, datagram),
             UdpRequest::Close => self.close_udp(id),
@@ -40,7 +41,11 @@ impl<M> CoreContext<M> {
         }
         let bound = Socket::bind(at, is_shared).map(|socket| {
             let socket = self.udp.sockets.entry(id).or_insert(socket);
-            (socket.address, socket.initial_options())
+            Box::new(UdpBinding {
+                address: socket.address,
+                options: socket.initial_options(),
+                direct: Some(Arc::<SharedSocket>::downgrade(&socket.socket)),
+            })
         });
         self.pending.push_back(PendingEvent::Udp(id, UdpEvent::Bound(bound)));
     }
@@ -52,7 +57,7 @@ impl<M> CoreContext<M> {
             return self.pending.push_back(PendingEvent::Udp(id, UdpEvent::Sent(result)));
         }
         socket.unsent = Some(datagram);
-        self.ring.poll_once(socket.socket.as_raw_fd(), libc::POLLOUT, tag_of(Op::UdpWritable, id));
+        self.ring.poll_once(socket.socket.0.as_raw_fd(), libc::POLLOUT, tag_of(Op::UdpWritable, id));
     }
 
     pub(crate) fn udp_readable(&mut self, tag: Tag, result: i32) {
@@ -62,12 +67,7 @@ impl<M> CoreContext<M> {
         if socket.is_closing {
             return self.close_udp(id);
         }
-        let batch = if result < 0 {
-            vec![Err(io::Error::from_raw_os_error(-result))]
-        } else {
-            self.udp.buffer.resize(DATAGRAM_BYTES_MAX, 0);
-            self.udp.sockets[&id].receive_batch(&mut self.udp.buffer)
-        };
+        let batch = Vec::from_iter((result < 0).then(|| Err(io::Error::from_raw_os_error(-result))));
         self.pending.push_back(PendingEvent::Udp(id, UdpEvent::Received(batch)));
     }
 

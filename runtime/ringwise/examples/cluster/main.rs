@@ -16,6 +16,9 @@ use ringwise::net::{TcpListener, TcpStream};
 use ringwise::task::{cores, spawn, spawn_on};
 use std::{env, io};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const LINE_BYTES_MAX: usize = 32;
 const WORDS_MAX: usize = 8;
 const VALUE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;

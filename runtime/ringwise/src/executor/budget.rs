@@ -8,7 +8,7 @@ const STEPS_MAX: u32 = 4096;
 const POLLS_MAX: u32 = 61;
 /// Those polls also end once the steps of one event have taken this long, because its replies wait for the end of the turn.
 pub(super) const POLLS_TIME_MAX: Duration = Duration::from_micros(200);
-/// A turn without input polls for this long instead. It is the time for which new input may wait. An empty turn takes about 1 µs, so a
+/// A turn without input polls for this long instead. With io_uring, new input ends it earlier. An empty turn takes up to 1 µs, so a
 /// shorter time would waste more of the core.
 pub(super) const QUIET_TURN_TIME: Duration = Duration::from_micros(10);
 /// Not even further events get a poll once the steps of one event have taken this long.
@@ -18,14 +18,16 @@ pub(super) struct Budget {
     steps: u32,
     polls: u32,
     has_time: bool,
+    is_quiet: bool,
 }
 
 impl Budget {
-    pub(super) const FULL: Self = Self { steps: STEPS_MAX, polls: POLLS_MAX, has_time: true };
+    pub(super) const FULL: Self =
+        Self { steps: STEPS_MAX, polls: POLLS_MAX, has_time: true, is_quiet: false };
     /// Allows only the poll that each event grants.
     pub(super) const BUSY: Self = Self { polls: 0, ..Self::FULL };
     /// Limits polls only by their time.
-    pub(super) const QUIET: Self = Self { polls: STEPS_MAX, ..Self::FULL };
+    pub(super) const QUIET: Self = Self { polls: STEPS_MAX, is_quiet: true, ..Self::FULL };
 
     /// Grants the poll of the task that an event wakes, so that one turn can serve many connections.
     #[inline]
@@ -38,14 +40,24 @@ impl Budget {
         self.polls -= 1;
     }
 
+    #[inline]
+    pub(super) fn count_step(&mut self) {
+        self.steps -= 1;
+    }
+
     /// The arguments are the time that the event has taken, and the time for which it may poll.
     #[inline]
-    pub(super) fn count_step(&mut self, nanos: u64, nanos_max: u64) {
-        self.steps -= 1;
+    pub(super) fn count_time(&mut self, nanos: u64, nanos_max: u64) {
         if nanos >= nanos_max {
             self.polls = 0;
             self.has_time &= Duration::from_nanos(nanos) < EVENT_TIME_MAX;
         }
+    }
+
+    /// Returns whether the turn has had no input.
+    #[inline]
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_quiet
     }
 
     #[inline]

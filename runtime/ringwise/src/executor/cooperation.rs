@@ -75,6 +75,16 @@ pub(crate) fn poll_cooperatively<T>(
     result
 }
 
+/// Tries an operation that does not wait, unless the current portion is used up. Returns whether it has completed.
+#[inline(always)]
+pub(crate) fn try_cooperatively(attempt: impl FnOnce() -> bool) -> bool {
+    let has_completed = ALLOWANCE.with(|allowance| allowance.left.get() > 0) && attempt();
+    if has_completed {
+        ALLOWANCE.with(|allowance| allowance.left.update(|left| left - 1));
+    }
+    has_completed
+}
+
 impl Allowance {
     #[inline]
     fn reset(&self, portion: u32, began: Option<Instant>) {

@@ -1,7 +1,6 @@
 //! A group of tasks with a share of the core's time, and a limit on its disk requests.
 
-use super::entered::Entered;
-use std::cell::RefCell;
+use super::entered::{Entered, Variable};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -10,7 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 pub(super) const FULL_SHARE: u32 = 100;
 
 thread_local! {
-    static CURRENT: RefCell<Option<Group>> = const { RefCell::new(None) };
+    static CURRENT: Variable<Group> = const { Variable::new() };
 }
 
 /// Background tasks that have a [lower priority](crate::guide::cooperation#priorities) than the others.
@@ -62,24 +61,22 @@ impl Group {
     /// Returns the group of the task that is being polled.
     #[inline]
     pub(crate) fn current() -> Option<Self> {
-        CURRENT.try_with(|current| current.borrow().clone()).ok()?
+        CURRENT.with(|current| current.read(Self::clone))
     }
 
     #[inline]
     pub(crate) fn current_id() -> Option<GroupId> {
-        CURRENT.try_with(|current| current.borrow().as_ref().map(Self::id)).ok()?
+        CURRENT.with(|current| current.read(Self::id))
     }
 
     pub(super) fn enter(&self) -> Entered<Self> {
-        Entered::new(&CURRENT, self.clone())
+        Entered::new(&CURRENT, Some(self.clone()))
     }
 
-    /// Runs a closure, which must not panic, in a group or outside of all groups.
+    /// Runs a closure in a group or outside of all groups.
     pub(crate) fn within<R>(group: Option<Self>, work: impl FnOnce() -> R) -> R {
-        let previous = CURRENT.replace(group);
-        let result = work();
-        CURRENT.set(previous);
-        result
+        let _entered = Entered::new(&CURRENT, group);
+        work()
     }
 
     #[inline]

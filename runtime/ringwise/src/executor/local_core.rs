@@ -1,7 +1,7 @@
 //! The handle through which a task uses the executor of its core.
 
 use super::calls::{CallCounts, SlowCall};
-use super::entered::Entered;
+use super::entered::{Entered, Variable};
 use super::fs::FileQueue;
 use super::group::Group;
 use super::join_handle::{self, AbortHandle, Completion, JoinHandle};
@@ -60,7 +60,7 @@ pub(crate) struct Scope(
 );
 
 thread_local! {
-    static CURRENT: RefCell<Option<LocalCore>> = const { RefCell::new(None) };
+    static CURRENT: Variable<LocalCore> = const { Variable::new() };
 }
 
 /// Clones are cheap, and refer to the same core.
@@ -117,13 +117,13 @@ impl LocalCore {
 
     #[inline]
     pub(crate) fn try_current() -> Option<Self> {
-        CURRENT.try_with(|current| current.borrow().clone()).ok()?
+        Self::with_current(Self::clone)
     }
 
     /// Like [`try_current`](Self::try_current), but cheaper. `access` must not run any code of the program, which might enter another core.
     #[inline(always)]
     pub(crate) fn with_current<R>(access: impl FnOnce(&Self) -> R) -> Option<R> {
-        CURRENT.try_with(|current| current.borrow().as_ref().map(access)).ok()?
+        CURRENT.with(|current| current.read(access))
     }
 
     /// Returns the virtual time if this thread is a simulated core.
@@ -318,12 +318,12 @@ impl LocalCore {
     }
 
     pub(super) fn enter(&self) -> Scope {
-        Scope((Entered::new(&CURRENT, self.clone()), self.run_queue.enter()))
+        Scope((Entered::new(&CURRENT, Some(self.clone())), self.run_queue.enter()))
     }
 
     #[inline]
     pub(crate) fn set_time(&self, now: Now) {
-        self.now.set(self.is_simulated.then_some(now));
+        if self.is_simulated { self.now.set(Some(now)) } else { self.now.set(None) }
     }
 
     #[inline]

@@ -3,7 +3,7 @@
 //! The waker of a task is a number, which consists of the inbox's id and the task's slot. A waker that has outlived its task causes at most
 //! a needless poll of the next task in that slot.
 
-use super::entered::Entered;
+use super::entered::{Entered, Variable};
 use super::inbox::{Arrival, Inbox, Woken};
 use machine::id::Key;
 use machine::{ConnId, Rng};
@@ -21,7 +21,7 @@ const PRIORITY_PERIOD: u32 = 128;
 const BUSY_TURN_PERIOD: u64 = 8;
 
 thread_local! {
-    static RUNNING: RefCell<Option<Rc<RunQueue>>> = const { RefCell::new(None) };
+    static RUNNING: Variable<Rc<RunQueue>> = const { Variable::new() };
 }
 
 pub(super) struct RunQueue {
@@ -36,8 +36,10 @@ pub(super) struct RunQueue {
     /// The number of wake-ups with priority since the last denial.
     prioritized: Cell<u32>,
     /// Chooses the next task in a simulation that varies their order.
-    shuffler: RefCell<Option<Rng>>,
+    shuffler: Option<RefCell<Rng>>,
     pub(super) inbox: Arc<Inbox>,
+    /// A copy, which saves each poll and each wake-up a dependent load.
+    inbox_id: u32,
 }
 
 struct ConnectionWaker {
@@ -47,6 +49,7 @@ struct ConnectionWaker {
 
 impl RunQueue {
     pub(super) fn new(core: Waker, shuffler: Option<Rng>) -> Rc<Self> {
+        let inbox = Inbox::new(core);
         Rc::new(Self {
             woken: RefCell::default(),
             grouped: RefCell::default(),
@@ -54,20 +57,21 @@ impl RunQueue {
             waiting: RefCell::default(),
             ignores_groups: Cell::new(false),
             prioritized: Cell::new(0),
-            shuffler: RefCell::new(shuffler),
-            inbox: Inbox::new(core),
+            shuffler: shuffler.map(RefCell::new),
+            inbox_id: inbox.id,
+            inbox,
         })
     }
 
     /// Lets this thread's wake-ups bypass the inbox. They do not wake the core, so it must check the queue before it sleeps.
     pub(super) fn enter(self: &Rc<Self>) -> Entered<Rc<Self>> {
-        Entered::new(&RUNNING, self.clone())
+        Entered::new(&RUNNING, Some(self.clone()))
     }
 
     /// Returns the waker of a task.
     #[inline(never)]
     pub(super) fn waker(&self, task: Key) -> Waker {
-        number_waker::<Self>((self.inbox.id as usize) << u32::BITS | task.index as usize)
+        number_waker::<Self>((self.inbox_id as usize) << u32::BITS | task.index as usize)
     }
 
     /// Sets the entry that the next wake-up of a task queues.
@@ -87,9 +91,17 @@ impl RunQueue {
 
     #[inline(always)]
     fn wake_slot(&self, slot: u32) {
-        if let Some(entry) = self.waiting.borrow_mut().get_mut(slot as usize).and_then(Option::take) {
-            self.append(entry);
+        let entry = self.waiting.borrow_mut().get_mut(slot as usize).and_then(Option::take);
+        match entry {
+            Some(entry @ Woken::Task(_)) => self.woken.borrow_mut().push_back(entry),
+            Some(entry) => self.append_rare(entry),
+            None => {}
         }
+    }
+
+    #[inline(never)]
+    fn append_rare(&self, entry: Woken) {
+        self.append(entry);
     }
 
     /// Keeps the waker of a task that yields.
@@ -103,11 +115,18 @@ impl RunQueue {
         self.yielded.borrow().len()
     }
 
-    /// Wakes at most `count_max` of the tasks that have yielded, in order. Returns whether there were any.
-    #[inline]
-    pub(super) fn resume(&self, count_max: usize) -> bool {
-        let next = || self.yielded.borrow_mut().pop_front();
-        std::iter::from_fn(next).take(count_max).map(Waker::wake).count() > 0
+    /// Wakes at most `count_max` of the tasks that have yielded, in order.
+    pub(super) fn resume(&self, count_max: usize) {
+        for _ in 0..count_max.min(self.yielded()) {
+            self.resume_one();
+        }
+    }
+
+    /// Wakes the task that has yielded first. Returns whether there was one.
+    #[inline(always)]
+    pub(super) fn resume_one(&self) -> bool {
+        let first = self.yielded.borrow_mut().pop_front();
+        first.map(Waker::wake).is_some()
     }
 
     /// Returns a waker that queues [`Woken::Connection`] each time that it is woken.
@@ -169,18 +188,22 @@ impl RunQueue {
     /// that a later event can overtake a ready task.
     #[inline]
     pub(super) fn draws_busy_turn(&self) -> bool {
-        self.shuffler.borrow_mut().as_mut().is_some_and(|rng| rng.below(BUSY_TURN_PERIOD) == 0)
+        self.shuffler.as_ref().is_some_and(|rng| rng.borrow_mut().below(BUSY_TURN_PERIOD) == 0)
     }
 
     /// Takes the first entry, or a random one in a simulation that varies the order.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take_next<T>(&self, queue: &mut VecDeque<T>) -> Option<T> {
-        if queue.len() > 1
-            && let Some(rng) = &mut *self.shuffler.borrow_mut()
-        {
-            return queue.swap_remove_front(rng.below(queue.len() as u64) as usize);
+        match &self.shuffler {
+            Some(rng) if queue.len() > 1 => take_random(queue, &mut rng.borrow_mut()),
+            Some(_) | None => queue.pop_front(),
         }
-        queue.pop_front()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.empty_inbox();
+        self.len() == 0
     }
 
     #[inline]
@@ -206,13 +229,21 @@ impl RunQueue {
     /// Calls `wake` if this thread runs the core with this inbox, and returns whether it does.
     #[inline]
     fn wake_locally(inbox: u32, wake: impl FnOnce(&Self)) -> bool {
-        let is_local = RUNNING.try_with(|running| {
-            let running = running.borrow();
-            let own = running.as_deref().filter(|queue| queue.inbox.id == inbox);
-            own.inspect(|queue| queue.empty_inbox()).map(wake).is_some()
-        });
-        is_local == Ok(true)
+        let wake_own = |queue: &Rc<Self>| {
+            let is_own = queue.inbox_id == inbox;
+            if is_own {
+                queue.empty_inbox();
+                wake(queue);
+            }
+            is_own
+        };
+        RUNNING.with(|running| running.read(wake_own)) == Some(true)
     }
+}
+
+#[inline(never)]
+fn take_random<T>(queue: &mut VecDeque<T>, rng: &mut Rng) -> Option<T> {
+    queue.swap_remove_front(rng.below(queue.len() as u64) as usize)
 }
 
 impl WakeByNumber for RunQueue {

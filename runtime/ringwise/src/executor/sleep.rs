@@ -29,14 +29,17 @@ impl Timer {
     /// Changes the deadline. A task of this core that waits for the timer need not poll it again.
     #[inline]
     pub(crate) fn reset(&mut self, deadline: Instant) {
-        self.registration = self.cancel().map(|waker| LocalCore::current().timers.register(deadline, waker));
+        let registration = self.registration.filter(Registration::has_entry);
+        self.registration = registration.and_then(|registration| {
+            LocalCore::with_current(|core| core.timers.reset(registration, deadline))?
+        });
         self.deadline = deadline;
     }
 
     #[inline]
     fn cancel(&mut self) -> Option<Waker> {
         let registration = self.registration.take().filter(Registration::has_entry)?;
-        LocalCore::with_current(|core| core.timers.cancel(self.deadline, registration))?
+        LocalCore::with_current(|core| core.timers.cancel(registration))?
     }
 }
 
@@ -60,19 +63,30 @@ impl Drop for Timer {
 /// Lets the other tasks run, and soon also the sockets and the timers.
 #[inline]
 pub(crate) fn yield_now() -> impl Future<Output = ()> {
-    let (mut has_yielded, mut timer) = (false, None);
-    poll_fn(move |cx| {
-        if !std::mem::replace(&mut has_yielded, true) {
+    Yield { has_yielded: false, timer: None }
+}
+
+struct Yield {
+    has_yielded: bool,
+    timer: Option<Box<Timer>>,
+}
+
+impl Future for Yield {
+    type Output = ();
+
+    #[inline(always)]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        if !std::mem::replace(&mut self.has_yielded, true) {
             let core = LocalCore::current();
             // Simulated time passes only while tasks sleep. A group would lose its share if its tasks slept.
             if !core.is_simulated || Group::current_id().is_some() {
                 core.defer(cx.waker());
                 return Poll::Pending;
             }
-            timer = Some(Timer::new(core.now().at));
+            self.timer = Some(Box::new(Timer::new(core.now().at)));
         }
-        timer.as_mut().map_or(Poll::Ready(()), |timer| Pin::new(timer).poll(cx))
-    })
+        self.timer.as_mut().map_or(Poll::Ready(()), |timer| Pin::new(timer).poll(cx))
+    }
 }
 
 /// Returns the output of `future`, or `None` if `interruption` completes while `future` waits.

@@ -83,10 +83,10 @@ impl Tasks {
         }
     }
 
-    /// Polls a task, and then passes it to `polled`. Returns whether the task has ended. The caller must then remove it.
+    /// Polls a task if it exists, and returns it together with whether it has ended. The caller must then remove it.
     #[inline(always)]
-    pub(super) fn poll(&mut self, key: Key, now: Instant, polled: impl FnOnce(&mut Task)) -> bool {
-        let Some(task) = self.tasks.get_mut(key) else { return false };
+    pub(super) fn poll(&mut self, key: Key, now: Instant) -> Option<(&mut Task, bool)> {
+        let task = self.tasks.get_mut(key)?;
         self.queue.set_waiting(key, Some(task.entry(key)));
         if task.was_quick == Some(true) {
             cooperation::begin_quick_poll(now);
@@ -96,8 +96,8 @@ impl Tasks {
         // Dropping this waker would only cost a call.
         let waker = ManuallyDrop::new(self.queue.waker(key));
         let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&waker)));
-        polled(task);
-        poll.map_or_else(|panic| report_panic(task, &panic), |poll| poll.is_ready())
+        let has_ended = poll.map_or_else(|panic| report_panic(task, panic), |poll| poll.is_ready());
+        Some((task, has_ended))
     }
 
     /// Drops a task, and returns whether it was work.
@@ -114,7 +114,7 @@ impl Tasks {
 
 /// Returns true, because the task has ended.
 #[cold]
-fn report_panic(task: &Task, panic: &str) -> bool {
+fn report_panic(task: &Task, panic: String) -> bool {
     log_failure(&task.name, format_args!("it panicked: {panic}"));
     true
 }

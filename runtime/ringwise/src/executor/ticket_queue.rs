@@ -42,8 +42,14 @@ impl<T> TicketQueue<T> {
     pub(crate) fn push(&mut self, entry: T) -> Ticket {
         let ticket = Ticket(NonZeroU64::MIN.saturating_add(self.issued));
         self.issued += 1;
-        self.entries.push_back((ticket, Some(entry)));
+        self.push_with(ticket, entry);
         ticket
+    }
+
+    /// Appends an entry under the ticket of another queue, which must be greater than all earlier ones.
+    #[inline]
+    pub(crate) fn push_with(&mut self, ticket: Ticket, entry: T) {
+        self.entries.push_back((ticket, Some(entry)));
     }
 
     #[inline]
@@ -58,7 +64,16 @@ impl<T> TicketQueue<T> {
         self.find(ticket)?.as_mut()
     }
 
+    #[inline]
     pub(crate) fn withdraw(&mut self, ticket: Ticket) -> Option<T> {
+        if self.entries.front()?.0 == ticket {
+            Some(self.pop_front()?.1)
+        } else {
+            self.withdraw_later(ticket)
+        }
+    }
+
+    fn withdraw_later(&mut self, ticket: Ticket) -> Option<T> {
         let entry = self.find(ticket)?.take()?;
         self.gaps += 1;
         self.compact();

@@ -4,7 +4,8 @@
 //! stall of its core before it sees its timeout.
 //!
 //! On a real core, sleeps with almost the same deadline share a *list*, so most of them need no entry in the tree. A sleep may also end a
-//! little late if that lets one wake-up of the core serve several lists. The lists always expire in the order of their deadlines.
+//! little late if that lets one wake-up of the core serve several lists. The lists always expire in the order of their deadlines. A sleep
+//! that is postponed moves only when its old list expires, because a timeout is usually postponed many times before then.
 
 use machine::id::Key;
 use machine::{Instant, Slab};
@@ -50,11 +51,11 @@ struct Lists {
     wake_at: Option<Instant>,
 }
 
-/// A doubly linked list of sleeps, in the order of their registration.
+/// A doubly linked list of sleeps, in the order in which they have joined it.
 struct List {
     first: Key,
     last: Key,
-    /// The latest deadline.
+    /// The latest deadline with which a sleep has joined the list.
     due: Instant,
     /// The list should expire by this time.
     limit: Instant,
@@ -62,6 +63,9 @@ struct List {
 
 struct Entry {
     waker: Waker,
+    deadline: Instant,
+    /// The key of its list.
+    time: u64,
     previous: Option<Key>,
     next: Option<Key>,
 }
@@ -114,16 +118,34 @@ impl Timers {
     }
 
     #[inline(always)]
-    pub(super) fn register(&self, deadline: Instant, waker: Waker) -> Registration {
-        let slack = (deadline.nanos_since(self.now.get()) / SLACK_DIVISOR).min(SLACK_NANOS_MAX);
-        let limit = Instant::from_nanos(deadline.nanos().saturating_add(slack));
-        Registration { timers: self.id, entry: Some(self.lists.borrow_mut().insert(deadline, limit, waker)) }
+    fn register(&self, deadline: Instant, waker: Waker) -> Registration {
+        let mut lists = self.lists.borrow_mut();
+        let key = lists.entries.insert(Entry { waker, deadline, time: 0, previous: None, next: None });
+        lists.link(key, self.now.get());
+        Registration { timers: self.id, entry: Some(key) }
+    }
+
+    /// Changes the deadline of an entry. Returns `None` if it has expired, or belongs to another core.
+    #[inline]
+    pub(super) fn reset(&self, registration: Registration, deadline: Instant) -> Option<Registration> {
+        let key = registration.entry.filter(|_| registration.timers == self.id)?;
+        let mut lists = self.lists.borrow_mut();
+        let earlier = std::mem::replace(&mut lists.entries.get_mut(key)?.deadline, deadline);
+        if deadline < earlier || lists.is_exact {
+            lists.unlink(key);
+            lists.link(key, self.now.get());
+        }
+        Some(registration)
     }
 
     /// Removes an entry. The entry of another core stays there until its deadline.
-    pub(super) fn cancel(&self, deadline: Instant, registration: Registration) -> Option<Waker> {
-        let entry = registration.entry.filter(|_| registration.timers == self.id)?;
-        self.lists.borrow_mut().remove(deadline, entry)
+    pub(super) fn cancel(&self, registration: Registration) -> Option<Waker> {
+        let mut lists = self.lists.borrow_mut();
+        let key = registration
+            .entry
+            .filter(|key| registration.timers == self.id && lists.entries.get(*key).is_some())?;
+        lists.unlink(key);
+        lists.entries.remove(key).map(|entry| entry.waker)
     }
 
     /// Returns the time at which the core must call [`expire`](Self::expire).
@@ -159,8 +181,11 @@ impl Lists {
     }
 
     #[inline]
-    fn insert(&mut self, deadline: Instant, limit: Instant, waker: Waker) -> Key {
-        let (time, key) = (self.time_of(deadline), self.entries.next_key());
+    fn link(&mut self, key: Key, now: Instant) {
+        let deadline = self.entry(key).deadline;
+        let slack = (deadline.nanos_since(now) / SLACK_DIVISOR).min(SLACK_NANOS_MAX);
+        let limit = Instant::from_nanos(deadline.nanos().saturating_add(slack));
+        let time = self.time_of(deadline);
         let list = self.by_time.entry(time).or_insert(List { first: key, last: key, due: deadline, limit });
         let previous = (list.last != key).then_some(list.last);
         *list =
@@ -171,16 +196,17 @@ impl Lists {
         if let Some(previous) = previous {
             self.entry(previous).next = Some(key);
         }
-        self.entries.insert(Entry { waker, previous, next: None })
+        let entry = self.entry(key);
+        (entry.time, entry.previous, entry.next) = (time, previous, None);
     }
 
     #[inline]
-    fn remove(&mut self, deadline: Instant, key: Key) -> Option<Waker> {
-        let Entry { waker, previous, next } = self.entries.remove(key)?;
+    fn unlink(&mut self, key: Key) {
+        let Entry { time, previous, next, .. } = *self.entry(key);
         match (previous, next) {
-            (None, None) => _ = self.by_time.remove(&self.time_of(deadline)),
-            (None, Some(next)) => self.list(deadline).first = next,
-            (Some(previous), None) => self.list(deadline).last = previous,
+            (None, None) => _ = self.by_time.remove(&time),
+            (None, Some(next)) => self.list(time).first = next,
+            (Some(previous), None) => self.list(time).last = previous,
             (Some(_), Some(_)) => {}
         }
         if let Some(previous) = previous {
@@ -189,21 +215,26 @@ impl Lists {
         if let Some(next) = next {
             self.entry(next).previous = previous;
         }
-        Some(waker)
     }
 
     #[inline]
     fn pop_due(&mut self, until: Instant) -> Option<Waker> {
-        let mut list = self.by_time.first_entry().filter(|list| list.get().due <= until)?;
-        let Entry { waker, next, .. } = self.entries.remove(list.get().first)?;
-        match next {
-            Some(next) => {
-                list.get_mut().first = next;
-                self.entry(next).previous = None;
+        loop {
+            let mut list = self.by_time.first_entry().filter(|list| list.get().due <= until)?;
+            let List { first, due, .. } = *list.get();
+            let Entry { deadline, next, .. } = *self.entries.get(first)?;
+            match next {
+                Some(next) => {
+                    list.get_mut().first = next;
+                    self.entry(next).previous = None;
+                }
+                None => _ = list.remove(),
             }
-            None => _ = list.remove(),
+            if deadline <= due {
+                return self.entries.remove(first).map(|entry| entry.waker);
+            }
+            self.link(first, until);
         }
-        Some(waker)
     }
 
     /// Chooses the latest deadline that exceeds the limit of no earlier list. It visits at most the lists of one slack.
@@ -220,12 +251,60 @@ impl Lists {
     }
 
     #[inline]
-    fn list(&mut self, deadline: Instant) -> &mut List {
-        self.by_time.get_mut(&self.time_of(deadline)).expect("an entry belongs to a list")
+    fn list(&mut self, time: u64) -> &mut List {
+        self.by_time.get_mut(&time).expect("an entry belongs to a list")
     }
 
     #[inline]
     fn entry(&mut self, key: Key) -> &mut Entry {
         self.entries.get_mut(key).expect("a list links only to its entries")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::Seed;
+    use std::sync::{Arc, Mutex};
+    use std::task::Wake;
+
+    struct Report(usize, Arc<Mutex<Vec<usize>>>);
+
+    impl Wake for Report {
+        fn wake(self: Arc<Self>) {
+            self.1.lock().unwrap().push(self.0);
+        }
+    }
+
+    #[test]
+    fn sleeps_that_are_reset_end_in_order_and_on_time() {
+        let (list_nanos, at) = (1 << LIST_BITS, Instant::from_nanos);
+        for seed in 0..200 {
+            let rng = &mut Seed::new(seed).stream("timers");
+            let (timers, woken) = (Timers::new(Instant::ZERO, false), Arc::default());
+            let (mut sleeps, mut now) = (BTreeMap::<usize, (u64, Registration)>::new(), 0);
+            for _ in 0..300 {
+                let (sleep, deadline) = (rng.below(20) as usize, now + rng.below(20 * list_nanos));
+                let registration = match sleeps.get(&sleep) {
+                    Some((_, known)) => timers.reset(*known, at(deadline)).unwrap(),
+                    None => timers.register(at(deadline), Arc::new(Report(sleep, Arc::clone(&woken))).into()),
+                };
+                sleeps.insert(sleep, (deadline, registration));
+                now += rng.below(2) * rng.below(4 * list_nanos);
+                timers.expire(at(now));
+                let ended = Vec::from_iter(
+                    woken.lock().unwrap().drain(..).map(|sleep| sleeps.remove(&sleep).unwrap().0),
+                );
+                assert!(ended.iter().all(|deadline| *deadline <= now), "seed {seed}");
+                assert!(ended.is_sorted_by_key(|deadline| deadline >> LIST_BITS), "seed {seed}");
+                for (deadline, _) in sleeps.values() {
+                    assert!(deadline + list_nanos > now, "seed {seed}");
+                    assert!(
+                        timers.wake_at().unwrap() <= at(deadline + list_nanos + SLACK_NANOS_MAX),
+                        "seed {seed}"
+                    );
+                }
+            }
+        }
     }
 }

@@ -255,7 +255,9 @@ impl<T> Receiver<T> {
                 if taken.is_some() || state.has_ended() {
                     return Poll::Ready(taken);
                 }
-                state.values.shrink_to(KEPT_MAX);
+                if state.values.capacity() > KEPT_MAX {
+                    state.values.shrink_to(KEPT_MAX);
+                }
                 wakers.register(&mut state.receiver, cx.waker());
                 Poll::Pending
             })

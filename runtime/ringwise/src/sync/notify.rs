@@ -4,7 +4,6 @@ use super::waiting::{Wakers, update};
 use crate::executor::Lock;
 use crate::executor::cooperation::poll_cooperatively;
 use crate::executor::ticket_queue::{Ticket, TicketQueue};
-use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +22,7 @@ struct State {
     has_permit: bool,
     waiting: TicketQueue<Waker>,
     /// The futures that `notify_one` has woken, and that have not completed yet.
-    chosen: BTreeSet<Ticket>,
+    chosen: TicketQueue<()>,
 }
 
 /// The future of [`Notify::notified`]. If it is dropped after `notify_one` has chosen it, the notification goes to the next task.
@@ -45,7 +44,7 @@ impl Notify {
     /// Creates a `Notify` without a stored notification.
     #[must_use]
     pub const fn new() -> Self {
-        let state = State { has_permit: false, waiting: TicketQueue::new(), chosen: BTreeSet::new() };
+        let state = State { has_permit: false, waiting: TicketQueue::new(), chosen: TicketQueue::new() };
         Self { state: Lock::new(state), broadcasts: AtomicU64::new(0) }
     }
 
@@ -74,11 +73,11 @@ impl Notify {
 }
 
 impl State {
-    #[inline]
+    #[inline(always)]
     fn notify_one(&mut self, wakers: &mut Wakers) {
         match self.waiting.pop_front() {
             Some((ticket, waker)) => {
-                self.chosen.insert(ticket);
+                self.chosen.push_with(ticket, ());
                 wakers.wake(waker);
             }
             None => self.has_permit = true,
@@ -105,7 +104,7 @@ impl Notified<'_> {
                     self.stage
                 }
                 None => {
-                    state.chosen.remove(&ticket);
+                    state.chosen.withdraw(ticket);
                     Stage::Done
                 }
             },
@@ -133,7 +132,7 @@ impl Drop for Notified<'_> {
         let Stage::Waiting(ticket) = self.stage else { return };
         update(&self.notify.state, |state, wakers| {
             wakers.discard(state.waiting.withdraw(ticket));
-            if state.chosen.remove(&ticket) {
+            if state.chosen.withdraw(ticket).is_some() {
                 state.notify_one(wakers);
             }
         });

@@ -1,12 +1,14 @@
 //! A number of permits and the queue of the tasks that wait for them. It is the state of a semaphore or a lock, and the room of a channel.
 
 use super::errors::{AcquireError, TryAcquireError};
-use super::waiting::{Wakers, update, wait};
+use super::waiting::{Wakers, update};
 use crate::executor::Lock;
+use crate::executor::cooperation::{poll_cooperatively, try_cooperatively};
 use crate::executor::ticket_queue::{Ticket, TicketQueue};
 use std::ops::Deref;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
 /// The limit of tokio.
 pub(super) const PERMITS_MAX: usize = usize::MAX >> 3;
@@ -137,18 +139,68 @@ impl<P: Deref<Target = Lock<Permits>>> Held<P> {
 }
 
 impl<P: Deref<Target = Lock<Permits>>> Drop for Held<P> {
-    #[inline]
+    #[inline(always)]
     fn drop(&mut self) {
-        update(&self.pool, |permits, wakers| permits.release(self.count, wakers));
+        let mut permits = self.pool.lock();
+        permits.free += self.count;
+        if !permits.waiting.is_empty() {
+            drop(permits);
+            serve_waiting(&self.pool);
+        }
     }
 }
 
+#[inline(never)]
+fn serve_waiting(pool: &Lock<Permits>) {
+    update(pool, Permits::serve_waiting);
+}
+
 /// Waits for permits, which the caller must then keep in a [`Held`].
-#[inline]
-pub(super) fn take(pool: &Lock<Permits>, count: usize) -> impl Future<Output = Result<(), AcquireError>> {
-    wait(
-        pool,
-        move |permits, ticket, waker, wakers| permits.poll_take(count, ticket, waker, wakers),
-        move |permits, ticket, wakers| permits.withdraw(count, ticket, wakers),
-    )
+#[inline(always)]
+pub(super) fn take(pool: &Lock<Permits>, count: usize) -> Take<'_> {
+    Take { pool, count, ticket: None }
+}
+
+/// Unlike [`wait`](super::waiting::wait), this future takes free permits within a few instructions.
+pub(super) struct Take<'a> {
+    pool: &'a Lock<Permits>,
+    count: usize,
+    ticket: Option<Ticket>,
+}
+
+impl Future for Take<'_> {
+    type Output = Result<(), AcquireError>;
+
+    #[inline(always)]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if self.ticket.is_none() && try_cooperatively(|| self.pool.lock().try_take(self.count).is_ok()) {
+            return Poll::Ready(Ok(()));
+        }
+        self.poll_slowly(cx)
+    }
+}
+
+impl Take<'_> {
+    #[inline(never)]
+    fn poll_slowly(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AcquireError>> {
+        poll_cooperatively(cx, |cx| {
+            update(self.pool, |permits, wakers| {
+                permits.poll_take(self.count, &mut self.ticket, cx.waker(), wakers)
+            })
+        })
+    }
+
+    #[inline(never)]
+    fn withdraw(&self, ticket: Ticket) {
+        update(self.pool, |permits, wakers| permits.withdraw(self.count, ticket, wakers));
+    }
+}
+
+impl Drop for Take<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            self.withdraw(ticket);
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Runs the simulation of a test, and executes the test's actions between its events.
 
 use super::state::{Simulation, State, TEST_NAME, TEST_NODE};
-use crate::executor::entered::Entered;
+use crate::executor::entered::{Entered, Variable};
 use crate::executor::{BoxFuture, LocalCore, Name, Operation, Program, join_handle, main_task};
 use crate::macro_support::{EVENTS_MAX, check_outcome, stuck_message};
 use crate::runtime::block_on::PlainConfig;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 thread_local! {
     /// The configuration of a node must be `Send`, but its `main` need not be. The node therefore finds that function here.
-    static RUN: RefCell<Option<Rc<Run>>> = const { RefCell::new(None) };
+    static RUN: Variable<Rc<Run>> = const { Variable::new() };
 }
 
 /// The run of one seed.
@@ -47,7 +47,7 @@ pub(super) fn with_first_task(mut config: PlainConfig) -> PlainConfig {
 fn run_seed(sim: &mut Simulation, test: &Test<'_>) {
     let state = Rc::new(State { seed: sim.seed(), ..State::default() });
     let run = Rc::new(Run { test: Cell::new(Some(test(state.clone()))), state, outcome: RefCell::default() });
-    let _entered = Entered::new(&RUN, run.clone());
+    let _entered = Entered::new(&RUN, Some(run.clone()));
     sim.list_work_with(|sim, node| list_tasks(sim, |other| other == node));
     sim.spare_node(TEST_NODE, TEST_NAME);
     sim.set_cores(TEST_NODE, 1);
@@ -58,7 +58,7 @@ fn run_seed(sim: &mut Simulation, test: &Test<'_>) {
 }
 
 async fn start_node() {
-    let run = RUN.with_borrow(|run| run.clone().expect("nodes start only during a run"));
+    let run = RUN.with(|run| run.read(Rc::clone)).expect("nodes start only during a run");
     let core = LocalCore::current();
     if let Some(test) = run.test.take() {
         core.process.keep_default_actions();

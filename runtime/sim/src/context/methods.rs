@@ -282,6 +282,10 @@ impl<M: Message> RuntimeRequests for &mut SimContext<M> {
     /// A simulated node has unlimited descriptors.
     fn descriptor_reserve(self, _: ReserveRequest) {}
 
+    fn has_pending_io(self) -> bool {
+        false
+    }
+
     /// No part of a simulated event takes time, so the name is used only for the trace.
     fn end_event_part(self, name: &dyn Display) {
         if self.process.checks.traces_tasks() {

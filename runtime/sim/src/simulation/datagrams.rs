@@ -8,7 +8,7 @@ use crate::faults::Kind;
 use crate::udp::{SocketKey, is_broadcast};
 use core::time::Duration;
 use machine::errno::{EADDRNOTAVAIL, EINVAL};
-use machine::udp::{Datagram, UdpAddresses, UdpEvent, UdpOptions, UdpRequest};
+use machine::udp::{Datagram, UdpAddresses, UdpBinding, UdpEvent, UdpOptions, UdpRequest};
 use machine::{NodeId, Service};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -34,7 +34,9 @@ impl<S: Service> Simulation<S> {
         match request {
             UdpRequest::Bind { at, is_shared } => {
                 let bound = if is_local(at.ip()) || Self::has_ip(node, at.ip()) {
-                    sockets.bind(key, at, is_shared).map(|address| (address, UdpOptions::DEFAULT))
+                    sockets.bind(key, at, is_shared).map(|address| {
+                        Box::new(UdpBinding { address, options: UdpOptions::DEFAULT, direct: None })
+                    })
                 } else if at.ip() != at.ip().to_canonical() {
                     Err(EINVAL.into())
                 } else {

@@ -6,11 +6,13 @@
 use super::{Executor, HOLD_TIME_MAX, RELEASE_TIMER};
 use crate::executor::budget::{Budget, POLLS_TIME_MAX, QUIET_TURN_TIME};
 use crate::executor::inbox::Woken;
-use crate::executor::task::Role;
+use crate::executor::local_core::LocalCore;
+use crate::executor::task::{Name, Role};
 use crate::executor::user::User;
 use machine::id::Key;
 use machine::{ConnId, Context, Instant, RuntimeRequests as _};
 use reactor::fast_clock;
+use std::mem::replace;
 use std::time::Duration;
 
 /// The stall detector learns the name of a task only if this much time has passed since the last name. The earlier polls then count as
@@ -49,56 +51,77 @@ impl Executor {
     ) -> usize {
         self.clock.now = self.clock.now.max(cx.now());
         let (began, nanos_max) = (self.clock.now, time.as_nanos() as u64);
-        let mut resumed = 0;
+        // Unlike a field, this handle need not be loaded again after each call.
+        let core = self.core.clone();
+        let queue = &*core.run_queue;
+        let (mut resumed, mut checked_at) = (0, Instant::ZERO);
         while self.budget.has_steps() {
-            if self.step(user, cx) {
-                self.budget.count_step(self.clock.now.nanos_since(began), nanos_max);
-            } else if resumed < resumable && self.budget.has_polls() && self.core.run_queue.resume(1) {
-                resumed += 1;
-            } else {
-                break;
+            self.sockets.execute_requests(cx);
+            if core.has_operations() {
+                self.start_next_operation(user, cx);
+            } else if !user.step(cx) {
+                if !self.budget.has_polls() {
+                    break;
+                }
+                while queue.is_empty() && resumed < resumable && queue.resume_one() {
+                    resumed += 1;
+                }
+                match queue.pop() {
+                    Some(Woken::Task(task) | Woken::Grouped(task)) => {
+                        self.budget.count_poll();
+                        self.poll(&core, Key::from_bits(task), cx);
+                    }
+                    Some(other) => self.pass_on(other, user, cx),
+                    None => break,
+                }
+            }
+            self.budget.count_step();
+            if replace(&mut checked_at, self.clock.now) != self.clock.now {
+                let is_interrupted = self.budget.is_quiet() && cx.runtime_requests().has_pending_io();
+                self.budget
+                    .count_time(checked_at.nanos_since(began), if is_interrupted { 0 } else { nanos_max });
             }
         }
         resumed
     }
 
-    /// Does one piece of work. Returns false if there is none.
-    #[inline(always)]
-    fn step(&mut self, user: &mut impl User, cx: &mut impl Context) -> bool {
-        self.sockets.execute_requests(cx);
-        if self.core.has_operations() {
-            self.start_next_operation(user, cx);
-        } else if !user.step(cx) {
-            match self.budget.has_polls().then(|| self.core.run_queue.pop()).flatten() {
-                Some(Woken::Task(task) | Woken::Grouped(task)) => {
-                    self.budget.count_poll();
-                    self.poll(Key::from_bits(task), cx);
-                }
-                Some(Woken::Buffers(conn)) => self.sockets.recount(ConnId::from_bits(conn), cx),
-                Some(Woken::Connection(conn)) => user.on_connection_woken(ConnId::from_bits(conn), cx),
-                None => return false,
-            }
+    #[inline(never)]
+    fn pass_on(&mut self, entry: Woken, user: &mut impl User, cx: &mut impl Context) {
+        match entry {
+            Woken::Buffers(conn) => self.sockets.recount(ConnId::from_bits(conn), cx),
+            Woken::Connection(conn) => user.on_connection_woken(ConnId::from_bits(conn), cx),
+            Woken::Task(_) | Woken::Grouped(_) => unreachable!("a task is polled"),
         }
-        true
     }
 
     #[inline(always)]
-    pub(super) fn poll(&mut self, key: Key, cx: &mut impl Context) {
+    pub(super) fn poll(&mut self, core: &LocalCore, key: Key, cx: &mut impl Context) {
         self.polls += 1;
         self.shutdown.count_poll();
-        self.core.shutdown_watchers.current.set(Some(key));
-        let (clock, is_simulated) = (&mut self.clock, self.core.is_simulated);
-        let has_ended = self.tasks.poll(key, clock.now, |task| {
-            if !is_simulated {
-                task.was_quick = Some(clock.count_poll(task.was_quick) && task.group.is_none());
+        core.shutdown_watchers.current.set(Some(key));
+        let Some((task, has_ended)) = self.tasks.poll(key, self.clock.now) else { return };
+        let clock = &mut self.clock;
+        if !core.is_simulated {
+            task.was_quick = Some(clock.count_poll(task.was_quick) && task.group.is_none());
+        }
+        if core.is_simulated || clock.now.nanos_since(clock.named_at.max(cx.now())) >= UNNAMED_NANOS_MAX {
+            clock.named_at = clock.now;
+            name_poll(core, &mut task.name, cx);
+        }
+        core.set_time(cx.clocks());
+        if core.awaits_other_core.get() || core.shutdown.was_noticed() {
+            self.react_to_poll(key, cx);
+        }
+        if has_ended {
+            let was_watcher = core.shutdown_watchers.remove(key);
+            if self.tasks.remove(key) || was_watcher {
+                self.shutdown.count_work(core.run_queue.len());
             }
-            if is_simulated || clock.now.nanos_since(clock.named_at.max(cx.now())) >= UNNAMED_NANOS_MAX {
-                clock.named_at = clock.now;
-                cx.runtime_requests()
-                    .end_event_part(self.core.slow_call.take().as_ref().unwrap_or(&task.name));
-            }
-        });
-        self.core.set_time(cx.clocks());
+        }
+    }
+
+    #[inline(never)]
+    fn react_to_poll(&mut self, key: Key, cx: &mut impl Context) {
         if self.core.awaits_other_core.take() && self.sockets.hold_output(cx) {
             cx.set_timer_at(RELEASE_TIMER, cx.now() + HOLD_TIME_MAX);
         }
@@ -106,11 +129,14 @@ impl Executor {
         if self.core.shutdown.take_was_noticed() {
             self.tasks.set_role(key, Role::Work);
         }
-        if has_ended {
-            let was_watcher = self.core.shutdown_watchers.remove(key);
-            if self.tasks.remove(key) || was_watcher {
-                self.shutdown.count_work(self.core.run_queue.len());
-            }
-        }
     }
+}
+
+#[inline(never)]
+fn name_poll(core: &LocalCore, task: &mut Name, cx: &mut impl Context) {
+    // The simulator's trace needs the text after every poll.
+    if core.is_simulated && matches!(task, Name::SpawnedAt(_) | Name::CallAt(_)) {
+        *task = Name::Shared(task.to_string().into());
+    }
+    cx.runtime_requests().end_event_part(core.slow_call.take().as_ref().unwrap_or(task));
 }

@@ -25,7 +25,7 @@ impl Executor {
         while let Some((group, task)) = self.scheduler.next(&self.core.run_queue) {
             self.core.set_time(cx.clocks());
             let entered = group.enter();
-            self.poll(task, cx);
+            self.poll(&self.core.clone(), task, cx);
             drop(entered);
             self.scheduler.charge(&group, self.scheduler_time(), self.core.borrowed_nanos.take());
             let polls = self.polls;

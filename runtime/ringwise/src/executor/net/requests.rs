@@ -84,6 +84,6 @@ impl Requests {
 
     #[inline]
     pub(super) fn pop(&self) -> Option<Request> {
-        self.0.borrow_mut().pop_front()
+        if self.0.borrow().is_empty() { None } else { self.0.borrow_mut().pop_front() }
     }
 }

@@ -1,13 +1,16 @@
 //! A bound UDP socket.
 
 use super::sockets::{Request, Shared, UdpQueue};
+use crate::executor::cooperation::poll_cooperatively;
 use crate::executor::{oneshot, runtime_ended};
 use machine::udp::{Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest};
 use std::cell::Cell;
 use std::fmt;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 
 /// A [UDP socket](crate::guide::files_and_udp#udp). The tasks of a core can share it in an `Rc` or an `Arc`.
 ///
@@ -37,10 +40,14 @@ impl UdpSocket {
     }
 
     pub(crate) async fn send_datagram(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
-        self.check_runtime()?;
         if let Some(error) = self.shared.take_error() {
             return Err(error);
         }
+        let send = |_: &mut Context<'_>| Poll::Ready(self.shared.send_directly(bytes, to));
+        if let Some(sent) = poll_fn(|cx| poll_cooperatively(cx, send)).await {
+            return sent;
+        }
+        self.check_runtime()?;
         let (sender, sent) = oneshot::channel();
         let _place = self.shared.unsent.push_guarded((Datagram { peer: to, bytes: bytes.to_vec() }, sender));
         self.queue.push(self.id, Request::Send);
@@ -57,6 +64,11 @@ impl UdpSocket {
                 let length = bytes.len().min(buffer.len());
                 buffer[..length].copy_from_slice(&bytes[..length]);
                 return Ok((length, peer));
+            }
+            if let Some(received) =
+                self.shared.direct.borrow_mut().as_mut().and_then(|direct| direct.receive(buffer))
+            {
+                return received;
             }
             if !self.shared.is_receiving.replace(true) {
                 self.queue.push(self.id, Request::Forward(UdpRequest::Receive));
@@ -84,6 +96,7 @@ impl UdpSocket {
     pub(crate) fn set_options(&self, options: UdpOptions) -> io::Result<()> {
         self.check_runtime()?;
         self.options.set(options);
+        self.shared.direct.borrow_mut().iter_mut().for_each(|direct| direct.has_new_options = true);
         self.queue.push(self.id, Request::Forward(UdpRequest::SetOptions(options)));
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Passes the requests of a core's UDP sockets to the runtime, and its events to their tasks.
 
+use super::direct::Direct;
 use crate::executor::oneshot::Sender;
 use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
@@ -16,10 +17,12 @@ use std::rc::Rc;
 #[derive(Default)]
 pub(super) struct Shared {
     pub(super) bound: Cell<Option<Sender<io::Result<(SocketAddr, UdpOptions)>>>>,
+    /// `None` in a simulation, and once the runtime has ended.
+    pub(super) direct: RefCell<Option<Direct>>,
     pub(super) connecting: RefCell<VecDeque<Sender<io::Result<()>>>>,
     /// The result of the last successful `connect`, even if its future was dropped.
     pub(super) connected: Cell<Option<UdpAddresses>>,
-    /// The rest of the last batch. The next one is requested only when a task finds this empty.
+    /// The rest of a simulated socket's last batch. The next one is requested only when a task finds this empty.
     pub(super) received: RefCell<VecDeque<io::Result<Datagram>>>,
     pub(super) is_receiving: Cell<bool>,
     /// Wakes the tasks that receive. It stays raised once the runtime has ended.
@@ -87,6 +90,7 @@ impl UdpSockets {
             let unsent = std::iter::from_fn(|| socket.unsent.pop()).map(|(_, result)| result);
             let waiting = unsent.chain(socket.sending.take()).chain(socket.connecting.take());
             waiting.for_each(|result| result.send(Err(runtime_ended())));
+            socket.direct.take();
             socket.arrival.raise();
         }
     }
@@ -94,13 +98,19 @@ impl UdpSockets {
     pub(in crate::executor) fn on_event(&self, id: UdpId, event: UdpEvent, cx: &mut impl Context) {
         let Some(socket) = self.0.get(&id) else { return };
         match event {
-            UdpEvent::Bound(result) => socket.bound.take().expect("a socket is bound once").send(result),
+            UdpEvent::Bound(result) => {
+                socket.bound.take().expect("a socket is bound once").send(result.map(|binding| {
+                    socket.direct.replace(binding.direct.map(Direct::new));
+                    (binding.address, binding.options)
+                }));
+            }
             UdpEvent::Connected(result) => {
                 let sender = socket.connecting.borrow_mut().pop_front().expect("a connect has one result");
                 sender.send(result.map(|addresses| socket.connected.set(Some(*addresses))));
             }
             UdpEvent::Received(batch) => {
                 socket.is_receiving.set(false);
+                socket.direct.borrow_mut().iter_mut().for_each(Direct::on_readable);
                 socket.received.borrow_mut().extend(batch);
                 socket.arrival.wake_waiters();
             }
@@ -113,11 +123,17 @@ impl UdpSockets {
 }
 
 impl Shared {
-    /// The kernel reports an error once, to the next send or receive. This returns an error that went to a dropped receive.
+    /// The kernel reports an error once, to the next send or receive. This returns an error that a simulated socket has given to a dropped receive.
     pub(super) fn take_error(&self) -> Option<io::Error> {
         let mut received = self.received.borrow_mut();
         let index = received.iter().position(Result::is_err)?;
         received.remove(index)?.err()
+    }
+
+    /// Returns `None` if the runtime must send the datagram, for example after earlier ones.
+    pub(super) fn send_directly(&self, bytes: &[u8], to: SocketAddr) -> Option<io::Result<usize>> {
+        let is_next = self.unsent.is_empty() && self.sending.borrow().is_none();
+        self.direct.borrow().as_ref().filter(|_| is_next)?.send(bytes, to)
     }
 
     fn send_next(&self, id: UdpId, cx: &mut impl Context) {
@@ -126,6 +142,7 @@ impl Shared {
             && let Some((datagram, result)) = self.unsent.pop()
         {
             *sending = Some(result);
+            self.direct.borrow_mut().iter_mut().for_each(|direct| direct.has_new_options = false);
             cx.runtime_requests().udp_request(id, UdpRequest::Send(datagram));
         }
     }

@@ -4,17 +4,16 @@
 //! input in one piece, for example to search for a line.
 
 use super::{Connection, SharedConnection, UNREAD_HIGH, UNREAD_HIGH_AFTER_BLOCKED_FLUSH, wake};
-use crate::executor::entered::Entered;
+use crate::executor::entered::{Entered, Variable};
 use machine::direct_io::ReadMode;
 use machine::{Blob, ConnId, Context, Input};
 use reactor::{consume_lent_bytes, lend_bytes};
-use std::cell::RefCell;
 use std::io;
 use std::task::{Poll, Waker, ready};
 
 thread_local! {
     /// The buffer of the lent input, if a task may keep it.
-    static SHAREABLE: RefCell<Option<Blob>> = const { RefCell::new(None) };
+    static SHAREABLE: Variable<Blob> = const { Variable::new() };
 }
 
 /// A stream for which input has arrived.
@@ -33,7 +32,7 @@ impl Recipient {
         cx: &mut C,
         poll_tasks: impl FnOnce(&mut C),
     ) {
-        let _buffer = input.shareable().map(|buffer| Entered::new(&SHAREABLE, buffer.clone()));
+        let _buffer = input.shareable().map(|buffer| Entered::new(&SHAREABLE, Some(buffer.clone())));
         let bytes = input.bytes();
         input.consume(bytes.len());
         lend_bytes(bytes, || {
@@ -119,7 +118,7 @@ impl Connection {
     pub(in crate::executor::net) fn poll_blob(&mut self, waker: &Waker) -> Poll<io::Result<Option<Blob>>> {
         let blob = ready!(if self.has_lent_input {
             self.poll_consume(usize::MAX, waker, |bytes| {
-                let shared = SHAREABLE.with_borrow(|buffer| buffer.as_ref()?.slice_of(bytes));
+                let shared = SHAREABLE.with(|buffer| buffer.read(|buffer| buffer.slice_of(bytes))?);
                 shared.unwrap_or_else(|| bytes.to_vec().into())
             })
         } else {
