@@ -2,12 +2,15 @@
 
 use super::address::{ToSocketAddrs, lookup_host, try_each};
 use crate::executor::LocalCore;
+use crate::executor::cooperation::poll_cooperatively;
 use crate::executor::udp::UdpSocket;
 use machine::errno::{EDESTADDRREQ, EINVAL, ENOTCONN};
 use machine::udp::{UdpId, UdpOptions};
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
+use std::task::Poll;
 
 impl UdpSocket {
     /// Binds the first of the addresses that is available. A socket serves only one IP version, even at `[::]`.
@@ -39,12 +42,12 @@ impl UdpSocket {
 
     /// Like [`send_to`](Self::send_to), for the peer of a connected socket.
     pub async fn send(&self, bytes: &[u8]) -> io::Result<usize> {
-        self.send_datagram(bytes, self.addresses().peer.ok_or(EDESTADDRREQ)?).await
+        self.send_one(bytes, self.addresses().peer.ok_or(EDESTADDRREQ)?).await
     }
 
     /// Sends a datagram to the first of the addresses, and returns its length. If you drop the future, the datagram may still be sent.
     pub async fn send_to(&self, bytes: &[u8], to: impl ToSocketAddrs) -> io::Result<usize> {
-        try_each(lookup_host(to).await?.take(1), async |to| self.send_datagram(bytes, to).await).await
+        try_each(lookup_host(to).await?.take(1), async |to| self.send_one(bytes, to).await).await
     }
 
     /// Like [`recv_from`](Self::recv_from), without the source.
@@ -71,6 +74,12 @@ impl UdpSocket {
     pub fn set_ttl(&self, ttl: u32) -> io::Result<()> {
         let ttl = u8::try_from(ttl).ok().and_then(NonZeroU8::new).ok_or(EINVAL)?;
         self.set_options(UdpOptions { ttl, ..self.options() })
+    }
+
+    /// A send rarely waits, so a loop of sends must yield by itself.
+    async fn send_one(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
+        poll_fn(|cx| poll_cooperatively(cx, |_| Poll::Ready(()))).await;
+        self.send_datagram(bytes, to).await
     }
 
     async fn open(at: SocketAddr, is_shared: bool) -> io::Result<Self> {

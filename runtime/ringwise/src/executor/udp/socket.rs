@@ -1,16 +1,13 @@
 //! A bound UDP socket.
 
 use super::sockets::{Request, Shared, UdpQueue};
-use crate::executor::cooperation::poll_cooperatively;
 use crate::executor::{oneshot, runtime_ended};
 use machine::udp::{Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest};
 use std::cell::Cell;
 use std::fmt;
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::task::{Context, Poll};
 
 /// A [UDP socket](crate::guide::files_and_udp#udp). The tasks of a core can share it in an `Rc` or an `Arc`.
 ///
@@ -43,8 +40,7 @@ impl UdpSocket {
         if let Some(error) = self.shared.take_error() {
             return Err(error);
         }
-        let send = |_: &mut Context<'_>| Poll::Ready(self.shared.send_directly(bytes, to));
-        if let Some(sent) = poll_fn(|cx| poll_cooperatively(cx, send)).await {
+        if let Some(sent) = self.shared.send_directly(bytes, to) {
             return sent;
         }
         self.check_runtime()?;
