@@ -16,7 +16,7 @@ use super::steering::{Progress, Steering};
 use super::store::{State, Store};
 use super::transfer::{Incoming, Outgoing};
 use crate::task::random;
-use consensus::{Admission, Effect, Group, ParseError, Role};
+use consensus::{Admission, Effect, Group, ParseError, Role, Standing};
 use machine::{Instant, LogPosition, Message as _, NodeId, Seed};
 use std::collections::BTreeMap;
 use std::io;
@@ -216,7 +216,9 @@ impl<T: State> Replica<T> {
 
     pub(super) fn on_quiet(&mut self, node: u16, head: Head, body: &[u8]) {
         let is_current = Fields(body).read_u64() == Some(self.group.applied());
-        if is_current && self.follows(head) && self.shared.links.is_up(node) {
+        // A node that joins the map is promoted only in answer to its periodic hellos, so its clock must keep running.
+        let is_voter = self.group.standing(NodeId(self.id)) == Standing::Voter;
+        if is_current && is_voter && self.follows(head) && self.shared.links.is_up(node) {
             (self.is_quiet, self.incoming) = (true, None);
         }
     }
