@@ -183,3 +183,17 @@ async fn is_linearizable_while_nodes_change(world: World) {
     let founders = 3 + u16::from(world.seed().is_multiple_of(3));
     check(world, founders, true).await;
 }
+
+/// The other nodes become quiet during the pause, which must not end the admission.
+#[ringwise::simulation(seeds = 32, faults = Faults::none())]
+async fn a_new_disk_is_admitted_despite_a_pause(world: World) {
+    let nodes = Nodes::default();
+    (0..3).for_each(|number| nodes.start(&world, number, 3));
+    nodes.insist(None, &["CLUSTER", "SETTLED"]).await;
+    let (number, node) = nodes.pick();
+    node.wipe_disk().await;
+    node.restart().await;
+    sleep(Duration::from_millis(20 * (world.seed() % 32))).await;
+    node.pause(Duration::from_millis(500)).await;
+    timeout(RECOVERY_TIMEOUT, nodes.insist(Some(number), &["PING"])).await.expect("the node is not admitted");
+}
