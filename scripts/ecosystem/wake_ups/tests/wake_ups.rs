@@ -57,6 +57,10 @@ mod executor {
         pub fn poll_cooperatively<T>(cx: &mut Context<'_>, poll: impl FnOnce(&mut Context<'_>) -> T) -> T {
             poll(cx)
         }
+
+        pub fn try_cooperatively(attempt: impl FnOnce() -> bool) -> bool {
+            attempt()
+        }
     }
 }
 
