@@ -42,8 +42,6 @@ pub(super) struct Connection {
     pub(super) input: Unread,
     /// Whether the [lent bytes](arrival) of this thread are this stream's input. `input` is then empty.
     has_lent_input: bool,
-    /// Whether a flush has ever had to wait for the peer.
-    has_blocked_flush: bool,
     output: Output,
     hold: Hold,
     /// `None` if the app has no buffer budget.
@@ -64,6 +62,8 @@ pub(super) struct Extras {
     pub(super) tls: Option<TlsSession>,
     /// The value of `SO_LINGER`. The kernel does not get it, because closing the socket could then block the core.
     pub(super) linger: Option<Duration>,
+    /// Whether a flush has ever had to wait for the peer.
+    has_blocked_flush: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,7 +118,6 @@ impl Connection {
             extras: None,
             input: Unread::default(),
             has_lent_input: false,
-            has_blocked_flush: false,
             output: Output::default(),
             hold: Hold::None,
             charge: None,
@@ -134,7 +133,7 @@ impl Connection {
     }
 
     pub(super) fn extras(&self) -> &Extras {
-        self.extras.as_deref().unwrap_or(&Extras { tls: None, linger: None })
+        self.extras.as_deref().unwrap_or(&Extras { tls: None, linger: None, has_blocked_flush: false })
     }
 
     pub(super) fn extras_mut(&mut self) -> &mut Extras {
@@ -380,7 +379,7 @@ impl Connection {
 
     /// Reads further ahead, because the peer may also be flushing before it reads.
     pub(super) fn on_flush_blocked(&mut self, id: ConnId, cx: &mut impl Context) {
-        self.has_blocked_flush = true;
+        self.extras_mut().has_blocked_flush = true;
         if self.reading == Reading::Paused {
             self.reading = Reading::Open;
             cx.resume(id);

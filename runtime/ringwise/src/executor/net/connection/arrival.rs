@@ -56,7 +56,8 @@ impl Connection {
             "the runtime has received while the task may be receiving"
         );
         assert!(!self.has_lent_input, "lent input has outlived its event");
-        let high = if self.has_blocked_flush { UNREAD_HIGH_AFTER_BLOCKED_FLUSH } else { UNREAD_HIGH };
+        let high =
+            if self.extras().has_blocked_flush { UNREAD_HIGH_AFTER_BLOCKED_FLUSH } else { UNREAD_HIGH };
         if self.reader.is_none() && self.input.bytes().len() >= high {
             self.pause(id, cx);
         }
