@@ -234,7 +234,9 @@ def test_the_files_catch_up_in_large_appends(tmp_path):
             for _ in range(20):
                 volume.write("SET", "filler", "v" * 1_100_000)
         await_append(volume)
-        assert 1 < count() <= 4
+        # The bytes of an append are visible before it closes the file. The next append begins only after that.
+        await_append(volume)
+        assert 1 < count() <= 5
 
 
 @contextlib.contextmanager
