@@ -68,7 +68,7 @@ def reference(rng, depth=0):
 
 def in_shell(shell, lines):
     """Returns the value that each line assigns."""
-    script = PRELUDE + "".join(f"{line}\nprintf '%s\\0' \"${line.partition('=')[0]}\"\n" for line in lines)
+    script = "set -u\n" + PRELUDE + "".join(f"{line}\nprintf '%s\\0' \"${line.partition('=')[0]}\"\n" for line in lines)
     done = subprocess.run(shell, input=script, text=True, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False)
     assert not done.stderr, "the shell refuses a line that the balancer accepts"
     return done.stdout.split("\0")[:-1]
@@ -113,6 +113,7 @@ def test_values_outside_references_keep_their_meaning():
 def test_a_refusal_names_the_line_and_shows_no_secret(refusal):
     for text, cause in [
         (f"${{T_UNSET:?{SECRET}}}", "T_UNSET is required"),
+        ("${T_UNSET}", "T_UNSET is required"),
         (f"${{{SECRET}?}}", "a variable is required"),
         (f"${{T_OUTER%{SECRET}}}", "are supported"),
         (f"a${{{SECRET}", "not closed"),

@@ -201,6 +201,46 @@ def test_a_route_for_one_scheme_redirects_any_host_as_nginx_does():
             assert (response.status, response.headers["Location"]) == (301, "https://other.example/b")
             assert fetch(plain, "/", {"Host": "a.example/b@c"}).status == 400
             assert curl(authority, f"https://localhost:{secure}/a") == ["200"]
+        assert site.get("/", {"Host": ":80"}).headers["Location"] == "https://localhost/b"
+
+
+@pytest.mark.parametrize(
+    "condition", ["raw-path = '//'", "query = 'old'", "header = 'X-Old', deny = []", "scheme = 'http', deny = []"]
+)
+def test_a_redirect_that_does_not_handle_a_request_lifts_no_inherited_rule(condition):
+    routes = [
+        "path = '/webhook', deny = []",
+        f"{condition}, location = '/new', respond = 301",
+        "path = '/admin'",
+        r"pattern = '\.png$', deny = []",
+    ]
+    listed = ", ".join(f"{{ {route} }}" for route in routes)
+    with serving(f"[app.site]\nREPLICA\ndeny = 'all'\nroute = [{listed}]") as site:
+        # A servlet container reads the second path as /admin/a.png.
+        paths = ["/webhook//a.png?old", "/webhook/..;/admin//a.png?old", "/admin//a.png?old"]
+        statuses = [site.get(path, {"X-Old": "1"}).status for path in paths]
+        assert statuses == [200, 403, 301 if "deny" in condition else 403]
+
+
+def test_sites_share_the_rate_limit_of_a_zone_as_in_nginx():
+    limits = {"a": ("login", 2), "b": ("login", 3), "c": ("other", 2)}
+    config = "".join(
+        f"[app.{host}]\nREPLICA\nhost = '{host}'\nrate-limit = '1/m zone={zone}'\nrate-limit-burst = {burst}\n"
+        for host, (zone, burst) in limits.items()
+    )
+    with serving(config) as site:
+        servers = "".join(
+            f"limit_req_zone $binary_remote_addr zone={zone}:1m rate=1r/m;" for zone in ["login", "other"]
+        )
+        servers += "".join(
+            f"""server {{
+                LISTEN; server_name {host}; limit_req_status 429; limit_req zone={zone} burst={burst - 1} nodelay;
+                location / {{ proxy_pass http://{site.replica.address}; }}
+            }}"""
+            for host, (zone, burst) in limits.items()
+        )
+        for address in [site.balancer.http, start_nginx(site, servers)]:
+            assert [fetch(address, "/", {"Host": host}).status for host in "ababbc"] == [200, 200, 429, 200, 429, 200]
 
 
 def test_a_trusted_proxy_reports_the_scheme_for_a_route():

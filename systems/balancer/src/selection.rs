@@ -240,11 +240,11 @@ impl Routes {
         for path in lenient_readings(head.path())? {
             let routes = if path == normal { &found.loose } else { &self.matching(head, &path).loose };
             add(routes);
-            self.inheriting(routes).iter().for_each(|routes| add(routes));
+            self.inheriting(routes, selection).iter().for_each(|routes| add(routes));
         }
         for mut routes in of_script.into_iter().flat_map(|found| [found.exact, found.loose]) {
             if routes.contains(&selection.route) {
-                self.inheriting(&routes).iter().for_each(|routes| add(routes));
+                self.inheriting(&routes, selection).iter().for_each(|routes| add(routes));
             }
             // Only a route that names the script, such as `/index.php/public`, may refer to a part of it.
             routes.extend(found.exact.iter().filter(|route| !is_misled(&self.routes[**route], normal)));
@@ -276,8 +276,15 @@ impl Routes {
 
     /// `routes` match another form of a request's path. Returns the route that would handle that form, and the application, whose rules
     /// it inherits. A redirect has nothing to protect, and the one from `/a` to `/a/` must not close its own target.
-    fn inheriting(&self, routes: &[usize]) -> Option<[usize; 2]> {
-        (!self.handling(routes[0]).redirects()).then(|| [routes[0], self.own()])
+    ///
+    /// If a redirect takes only some requests for a path, a later route serves the others. That route counts, unless the request really
+    /// gets the redirect.
+    fn inheriting(&self, routes: &[usize], selection: &Selection) -> Option<[usize; 2]> {
+        let redirects = |route| self.handling(route).redirects();
+        let route = routes.iter().copied().find(|route| {
+            !redirects(*route) || *route == selection.route || self.routes[*route].matcher.tests_only_path()
+        })?;
+        (!redirects(route)).then(|| [route, self.own()])
     }
 
     /// Whether one of `routes` sends an unchanged path to the same other application. Only then are their rules meant for its paths.

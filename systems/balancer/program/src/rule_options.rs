@@ -48,9 +48,9 @@ pub(super) struct RuleOptions {
           value_parser = or_empty(str::parse::<HeaderRule>))]
     response_header: Vec<OrEmpty<HeaderRule>>,
     /// Average rate of requests that one client address may send, such as 10/s, 100/m or 20/5m. Further requests get
-    /// status 429
+    /// status 429. Limits with the same rate and zone, as in "10/m zone=login", share one count
     #[arg(long, env = "RINGWISE_RATE_LIMIT", default_value = "off", value_name = "COUNT/PERIOD", value_parser = rate)]
-    rate_limit: OrEmpty<(NonZeroU32, Duration)>,
+    rate_limit: OrEmpty<RateLimit>,
     /// Number of requests that a client may send at once [default: the count in --rate-limit]
     #[arg(long, env = "RINGWISE_RATE_LIMIT_BURST", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     rate_limit_burst: Option<u32>,
@@ -145,9 +145,7 @@ impl RuleOptions {
             redirects: given(&self.redirect),
             request_headers: given(&self.request_header),
             response_headers: given(&self.response_header),
-            rate_limit: self
-                .rate_limit
-                .map(|(count, period)| RateLimit::new(count, period, burst.unwrap_or(count))),
+            rate_limit: self.rate_limit.map(|limit| burst.map_or(limit, |burst| limit.with_burst(burst))),
             rate_limit_exempt: given(&self.rate_limit_exempt),
             maintenance: self.maintenance.then_some(maintenance),
             error_pages: error_pages.map(|text| error_page(text)).collect::<Result<_, _>>()?,
@@ -166,17 +164,19 @@ pub(super) fn given<T: Clone>(values: &[OrEmpty<T>]) -> Vec<T> {
     values.iter().flatten().cloned().collect()
 }
 
-/// Reads a rate such as `100/m` or `20/5m`.
-fn rate(text: &str) -> Result<OrEmpty<(NonZeroU32, Duration)>, String> {
+/// Reads a rate such as `100/m`, `20/5m` or `10/m zone=login`.
+fn rate(text: &str) -> Result<OrEmpty<RateLimit>, String> {
     if matches!(text, "" | "off" | "false") {
         return Ok(None);
     }
-    let parsed = text.split_once('/').and_then(|(count, period)| {
+    let (rate, zone) =
+        text.split_once(" zone=").map_or((text, None), |(rate, zone)| (rate, Some(zone.trim())));
+    let parsed = rate.split_once('/').and_then(|(count, period)| {
         let period = period.trim();
         let implied_count = if period.starts_with(char::is_alphabetic) { "1" } else { "" };
         let period =
             wire::parse_duration(&format!("{implied_count}{period}")).filter(|span| !span.is_zero())?;
-        Some((count.trim().parse().ok()?, period))
+        Some(RateLimit::new(count.trim().parse().ok()?, period, zone))
     });
     parsed.map(Some).ok_or_else(|| "it must be off or a rate such as 10/s, 100/m, 1000/h or 20/5m".to_owned())
 }

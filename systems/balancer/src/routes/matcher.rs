@@ -66,6 +66,16 @@ impl Matcher {
             && self.headers.iter().all(|condition| condition.matches(head))
     }
 
+    /// Whether every request passes [`matches_head`](Self::matches_head).
+    pub(crate) fn tests_only_path(&self) -> bool {
+        let Self { paths: _, pattern: _, raw_path, query, is_https, methods, headers } = self;
+        raw_path.is_none()
+            && query.is_none()
+            && is_https.is_none()
+            && methods.is_empty()
+            && headers.is_empty()
+    }
+
     pub(crate) fn matches_path(&self, path: &[u8], comparison: Comparison) -> bool {
         (self.paths.is_empty() || self.paths.iter().any(|condition| condition.matches(path, comparison)))
             && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(path, comparison))

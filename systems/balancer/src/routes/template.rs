@@ -64,8 +64,9 @@ impl Template {
             match part {
                 Part::Text(text) => filled.push_str(text),
                 // The parser has validated the host. Without one, the path would become the URL's host.
-                Part::Host => filled
-                    .push_str(host_name(head.host.filter(|host| !host.is_empty()).unwrap_or("localhost"))),
+                Part::Host => filled.push_str(
+                    head.host.map(host_name).filter(|host| !host.is_empty()).unwrap_or("localhost"),
+                ),
                 Part::Path => append(path),
                 Part::Group(number) => {
                     let group = groups.and_then(|groups| groups.get(*number));

@@ -25,22 +25,31 @@ pub struct RateLimit {
     /// The time in which a bucket gains one token.
     interval_ns: u64,
     burst: u32,
+    /// The hash of the zone's name and the rate.
+    zone: Option<u64>,
 }
 
 impl RateLimit {
-    /// Allows `count` requests per `period` on average, and `burst` requests at once.
+    /// Allows `count` requests per `period` on average, and `count` requests at once. All limits with the same `zone` and rate count a
+    /// client's requests together.
     #[must_use]
-    pub fn new(count: NonZeroU32, period: Duration, burst: NonZeroU32) -> Self {
+    pub fn new(count: NonZeroU32, period: Duration, zone: Option<&str>) -> Self {
         let interval_ns = u64::try_from((period / count.get()).as_nanos()).unwrap_or(u64::MAX);
-        Self { interval_ns, burst: burst.get() }
+        Self { interval_ns, burst: count.get(), zone: zone.map(|name| hash64(name.as_bytes(), interval_ns)) }
+    }
+
+    /// Allows `burst` requests at once.
+    #[must_use]
+    pub fn with_burst(self, burst: NonZeroU32) -> Self {
+        Self { burst: burst.get(), ..self }
     }
 
     /// Returns a client's bucket. An IPv6 client can choose any address of its /64 network, so all addresses of that
     /// network share a bucket.
     pub(crate) fn bucket(self, app: &str, client: IpAddr) -> Bucket {
-        let Self { interval_ns, burst } = self;
+        let Self { interval_ns, burst, zone } = self;
         // The id depends on the limit, so that clients start with full buckets after the limit has changed.
-        let seed = hash64(&burst.to_le_bytes(), hash64(app.as_bytes(), interval_ns));
+        let seed = zone.unwrap_or_else(|| hash64(&burst.to_le_bytes(), hash64(app.as_bytes(), interval_ns)));
         let id = match client {
             IpAddr::V4(ip) => hash64(&ip.octets(), seed),
             IpAddr::V6(ip) => hash64(&ip.octets()[..8], seed),
@@ -107,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_new_clients_is_admitted_and_does_not_evict_a_limited_client() {
-        let limit = RateLimit { interval_ns: 1000, burst: 2 };
+        let limit = RateLimit { interval_ns: 1000, burst: 2, zone: None };
         let mut buckets = Buckets::default();
         let mut take = |ip: u32| buckets.take(limit.bucket("shop", ip.to_be_bytes().into()), Instant::ZERO);
         assert_eq!([take(0), take(0), take(0)], [0, 0, 1000]);

@@ -104,7 +104,7 @@ impl Routes {
                 self.guards.add_unless(&routes, is_waived, &mut guards);
                 // The request's own route would not handle this address, so its exception does not cover the file.
                 if routes.contains(&selection.route)
-                    && let Some(pair) = self.inheriting(&routes)
+                    && let Some(pair) = self.inheriting(&routes, selection)
                 {
                     self.guards.add_unless(&pair, |kind, _| is_waived(kind, pair[0]), &mut guards);
                 }

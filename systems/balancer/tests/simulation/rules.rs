@@ -150,7 +150,8 @@ fn the_rate_limit_is_exact_for_one_connection_and_for_many() {
     for_seeds(5, |seed| {
         let mut config = config(0..1);
         let burst = NonZeroU32::new(5).expect("5 is not 0");
-        config.rules.rate_limit = Some(RateLimit::new(NonZeroU32::MIN, Duration::from_secs(10), burst));
+        config.rules.rate_limit =
+            Some(RateLimit::new(NonZeroU32::MIN, Duration::from_secs(10), None).with_burst(burst));
         config.rules.rate_limit_exempt.extend(Network::new([9, 0, 0, 0].into(), 8));
         config.timeouts.queue = Duration::ZERO;
         let sim = &mut start(seed, config.clone());

@@ -1,6 +1,6 @@
-//! Expands `${…}` in an env file. A reference gets the result that a POSIX shell gives it, or it is refused.
+//! Expands `${…}` in an env file. A reference gets the result that a POSIX shell with `set -u` gives it, or it is refused.
 //!
-//! The configuration file has other rules, under which a reference without a value is an error.
+//! The configuration file has other rules, under which an empty variable is an error too.
 
 use super::{SIZE_MAX, TOO_LARGE, Values};
 use cli::options::environment;
@@ -71,11 +71,11 @@ impl Expansion<'_> {
         let operation = rest.strip_prefix(':');
         let found = found.filter(|value| operation.is_none() || !value.is_empty());
         let rest = match operation.unwrap_or(rest).split_at_checked(1) {
-            Some(("}", rest)) if operation.is_none() => rest,
+            Some(("}", _)) if operation.is_some() => return Err(UNSUPPORTED.into()),
             Some(("-", word)) => self.word(word, is_used && found.is_none(), depth)?,
             Some(("+", word)) => return self.word(word, found.is_some(), depth),
             // The file's own message is not shown, because it may refer to a secret.
-            Some(("?", _)) if is_used && found.is_none() => {
+            Some(("?" | "}", _)) if is_used && found.is_none() => {
                 let state = if operation.is_some() { "unset or empty" } else { "unset" };
                 return Err(format!(
                     "{} is required, but it is {state}; set it on an earlier line or in the balancer's environment \
@@ -83,6 +83,7 @@ impl Expansion<'_> {
                     shown(name)
                 ));
             }
+            Some(("}", rest)) => rest,
             Some(("?", word)) => self.word(word, false, depth)?,
             _ if rest.is_empty() => return Err(UNCLOSED.into()),
             _ => return Err(UNSUPPORTED.into()),
