@@ -193,6 +193,18 @@ def test_a_file_from_another_directory_removes_no_job_unless_it_has_a_name(node)
     assert "1 removed" in apply("release-4", ["shared"], "--name=jobs")
 
 
+def test_a_renamed_file_does_not_run_its_jobs_twice(node):
+    text = "job.invoices.command = 'true'\nschedule.daily = { cron = '@daily' }\n"
+    for name in ["jobs.toml", "staging.toml"]:
+        (node.home / name).write_text(text)
+        node.run("apply", node.home / name)
+    renamed = (node.home / "jobs.toml").rename(node.home / "shop.toml")
+    assert 'renamed from "jobs"' in node.run("apply", renamed, status=2)
+    assert "no changes" in node.run("apply", renamed, "--name=jobs")
+    node.run("definitions", "delete", "jobs")
+    assert "0 removed" in node.run("apply", renamed)
+
+
 @pytest.mark.parametrize(
     "text",
     [

@@ -1,4 +1,4 @@
-//! Compares a file with the stored ones, to find two files that share a name, and one crontab that has two names.
+//! Compares a file with the stored ones, to find two files that share a name, and one file or crontab that has two names.
 
 use super::super::crontab::slug;
 use super::super::report::{entries, items, text};
@@ -7,6 +7,7 @@ use crate::commands::RequestError;
 use reactor::ExitError;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// A refusal names at most this many jobs.
 const NAMES_MAX: usize = 10;
@@ -18,7 +19,10 @@ pub(super) fn check(server: &Server, name: &str, origin: Option<&str>, new: &Val
     }
     let files = stored_files(server)?;
     match (files.iter().find(|file| file["name"] == name), origin) {
-        (None, _) => refuse_second_copy(server, &files, name, new),
+        (None, _) => {
+            refuse_second_copy(server, &files, name, new)?;
+            origin.map_or(Ok(()), |origin| refuse_renamed(server, &files, origin, new))
+        }
         (Some(stored), Some(origin)) if stored["origin"] != origin => {
             refuse_removals(server, name, stored["origin"].as_str(), new)
         }
@@ -55,6 +59,21 @@ fn refuse_removals(
          in name = \"blog\". To replace the stored one, set name = {name:?}, or pass --name {name}",
         removed.join(", ")
     )))
+}
+
+/// A renamed file leaves its jobs stored under the former name, so they would run twice.
+fn refuse_renamed(server: &Server, files: &[Value], origin: &str, new: &Value) -> Result<(), ExitError> {
+    let neighbours = files.iter().filter(|file| file["origin"] == origin).map(|file| text(&file["name"]));
+    for old_name in neighbours.filter(|name| !Path::new(origin).join(format!("{name}.toml")).exists()) {
+        let old = server.get(&item_path("definitions", Some(&old_name))?)?;
+        if entries(&old["jobs"]).any(|(name, job)| new["jobs"][name]["program"] == job["program"]) {
+            return Err(ExitError::misuse(format!(
+                "this file seems to be renamed from {old_name:?}, whose jobs would then run twice. To replace that file and keep its \
+                 history, set name = {old_name:?}. To keep both files, set another name"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// A renamed machine still runs the jobs for its former name, so a second import of its crontab would run every line twice.
