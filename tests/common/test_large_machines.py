@@ -76,8 +76,7 @@ def test_scheduler_nodes_keep_to_one_core(cpus, driver, monkeypatch):
 
 @extended
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_idle_cores_sleep(name, tmp_path):
-    """With -s, this test prints the figures for docs/operate/sizing.md."""
+def test_idle_cores_sleep_and_take_little_memory(name, tmp_path):
     with WORKLOADS[name](all_cores(64), tmp_path) as process:
 
         def most_cores_sleep():
@@ -86,7 +85,7 @@ def test_idle_cores_sleep(name, tmp_path):
             return sum(core_sleeps(process)) - sum(before) < 32
 
         until(most_cores_sleep, "a period in which most cores never wake")
-        print(f"\n{name}: {anonymous_mib(process) / 64:.1f} MiB of anonymous memory per core")
+        assert anonymous_mib(process) / 64 < 4, "docs/operate/sizing.md promises this bound"
 
 
 @extended
