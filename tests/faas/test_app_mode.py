@@ -70,9 +70,10 @@ def test_a_process_lasts_until_it_crashes_and_its_replacement_has_the_same_code(
     module.rename(site.folder / "moved")
     with pytest.raises(RuntimeError, match="exit status 3"):
         call(tasks.evaluate, "os._exit(3)")
-    assert call(tasks.evaluate, "events[:]") == ["process", "enter"]
+    started = ["process", "enter", "exit"]  # The hooks for the crashed task also run within the contexts.
+    assert call(tasks.evaluate, "events[:]") == [*started, "enter"]
     (site.folder / "moved").rename(module)
-    assert call(tasks.evaluate, "events[:]") == ["process", "enter", "exit", "enter"]
+    assert call(tasks.evaluate, "events[:]") == [*started, "enter", "exit", "enter"]
     assert [call(tasks.count_calls_in_loop) for _ in range(2)] == [1, 2]
 
 
