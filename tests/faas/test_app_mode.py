@@ -180,6 +180,7 @@ def test_sandboxed_tasks_and_applications_stay_apart(site, tasks):
     requests = [
         ("/app/register_function", REGISTRATION),
         ("/app/execute_function", body),
+        ("/app/execute_functions", {"tasks": [body]}),
         ("/execute_function", body),
         ("/execute_functions", {"tasks": [body]}),
         ("/register_function", {"name": "f", "payload": pickled(abs), "queue": "app inventory inventory.echo"}),
@@ -189,7 +190,7 @@ def test_sandboxed_tasks_and_applications_stay_apart(site, tasks):
     assert "only workers of applications" in service.get(f"/status/{sandboxed}").json()["missing"]
     unknown = tasks.app.task(abs, name="unknown").delay(1)
     worker = site.spawn_worker()
-    assert service.result(sandboxed) == ("COMPLETED", [405, 405, 404, 404, 422])
+    assert service.result(sandboxed) == ("COMPLETED", [405, 405, 405, 404, 404, 422])
     stop(worker)
     assert unknown.status()["attempts"] == 0
     assert service.post("/app/execute_function", json=body).status_code == 201

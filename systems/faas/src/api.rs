@@ -181,7 +181,7 @@ impl Api {
             Endpoint::Readiness => self.query_cores(request.id, broadcast_query::READINESS, cx),
             Endpoint::RegisterFunction(_) => self.register_function(request, &mut dispatcher.store, cx)?,
             Endpoint::Execute(_) => self.execute(request, &mut dispatcher.store, cx)?,
-            Endpoint::ExecuteBatch => self.execute_batch(request, &mut dispatcher.store, cx)?,
+            Endpoint::ExecuteBatch(_) => self.execute_batch(request, &mut dispatcher.store, cx)?,
             Endpoint::TaskStatus => self.task_request(request, TaskRequest::Status, dispatcher, cx)?,
             Endpoint::TaskResult => {
                 let wait_ms = requests::wait_ms(request, &self.config)?;

@@ -220,6 +220,9 @@ impl Functions {
     /// Whether a call of `called` cannot be a repetition of a call of `earlier`, which may have been evicted. Other options or other code
     /// make no difference, because a deployment may come between a submission and its repetition.
     pub(crate) fn are_different(&self, earlier: Uuid, called: Uuid) -> bool {
+        if apps::FunctionKind::of(earlier) != apps::FunctionKind::of(called) {
+            return true;
+        }
         self.get(called).is_some_and(|called| match self.get(earlier) {
             Some(earlier) => earlier.limit_key() != called.limit_key(),
             None => self.evicted_names.get(&earlier).is_some_and(|name| *name != called.name),

@@ -63,7 +63,7 @@ macro_rules! client {
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
     app app_connections app_control app_eager app_periodic app_result
     app_attempt app_current app_django_results app_django_schedules app_group_result app_payload app_registry app_request app_routes app_task app_worker
-    canvas celery_package exceptions result signals states
+    app_batches canvas celery_package exceptions result signals states
     app_progress app_settings argument_text celery_options next_ids running
     app_schedules schedules
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures

@@ -16,9 +16,6 @@ use crate::uuid::Uuid;
 use machine::{Blob, Peer};
 use web::Request;
 
-/// The prefix for the idempotency keys of batches, so that they cannot collide with the keys of single calls.
-pub(super) const BATCH_PREFIX: &[u8] = b"batch ";
-
 /// The phrase that error messages use for the scope of a limit.
 const LIMIT_SCOPE: &str = "for each core";
 
@@ -72,13 +69,14 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         let requester = Requester::new(request.id, cx);
+        let kind = request.to.function_kind();
         let Some(key) = request.head.fields.get("idempotency-key") else {
-            let calls = requests::batch(&request.body, &self.config)?;
+            let calls = requests::batch(&request.body, kind, &self.config)?;
             self.submit((requester, Reply::Batch), calls, None, store, cx);
             return Ok(());
         };
         check_key(key)?;
-        let key = [BATCH_PREFIX, key].concat();
+        let key = [batch_prefix(kind), key].concat();
         let owner = store.ownership.owner_of_key(&key);
         if owner == cx.core() {
             self.on_execute_batch(requester, &request.body, &key, store, cx);
@@ -89,7 +87,7 @@ impl Api {
         Ok(())
     }
 
-    /// Submits a batch whose idempotency key this core owns.
+    /// Submits a batch whose idempotency key this core owns. The key begins with a [`batch_prefix`].
     pub(crate) fn on_execute_batch(
         &mut self,
         requester: Requester,
@@ -98,7 +96,9 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) {
-        match requests::batch(body, &self.config) {
+        let is_app = key.starts_with(batch_prefix(FunctionKind::App));
+        let kind = if is_app { FunctionKind::App } else { FunctionKind::Pickled };
+        match requests::batch(body, kind, &self.config) {
             Ok(calls) => self.submit((requester, Reply::Batch), calls, Some(key), store, cx),
             Err(response) => self.respond(requester, response, cx),
         }
@@ -134,6 +134,15 @@ impl Api {
 pub(super) fn key_scope(single: &Submission) -> Uuid {
     let function = single.call.function;
     single.id.filter(|_| FunctionKind::of(function) == FunctionKind::App).unwrap_or(function)
+}
+
+/// Returns the prefix for the idempotency keys of batches, so that they collide neither with the keys of single calls nor with those of the
+/// other kind.
+pub(super) fn batch_prefix(kind: FunctionKind) -> &'static [u8] {
+    match kind {
+        FunctionKind::Pickled => b"batch ",
+        FunctionKind::App => b"app batch ",
+    }
 }
 
 /// Checks the length of an idempotency key.

@@ -64,10 +64,10 @@ pub(super) fn call(request: &Request<'_, Endpoint>, config: &Config) -> Result<S
     submission(validation::execute(&request.body)?, request.to.function_kind(), config)
 }
 
-/// Parses the body of `POST /execute_functions`.
-pub(super) fn batch(body: &[u8], config: &Config) -> Result<Vec<Submission>, Response> {
+/// Parses the body of `POST /execute_functions` or `/app/execute_functions`.
+pub(super) fn batch(body: &[u8], kind: FunctionKind, config: &Config) -> Result<Vec<Submission>, Response> {
     let forms = validation::batch(body, config.limits.batch_max)?;
-    forms.into_iter().map(|form| submission(form, FunctionKind::Pickled, config)).collect()
+    forms.into_iter().map(|form| submission(form, kind, config)).collect()
 }
 
 fn submission(call: Execute<'_>, kind: FunctionKind, config: &Config) -> Result<Submission, Response> {

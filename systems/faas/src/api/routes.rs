@@ -13,7 +13,7 @@ pub(crate) enum Endpoint {
     Readiness,
     RegisterFunction(FunctionKind),
     Execute(FunctionKind),
-    ExecuteBatch,
+    ExecuteBatch(FunctionKind),
     TaskStatus,
     TaskResult,
     TaskOutput,
@@ -40,7 +40,7 @@ impl Endpoint {
     /// Returns the kind of function that the route may register, call or read.
     pub(super) fn function_kind(self) -> FunctionKind {
         match self {
-            Self::RegisterFunction(kind) | Self::Execute(kind) => kind,
+            Self::RegisterFunction(kind) | Self::Execute(kind) | Self::ExecuteBatch(kind) => kind,
             Self::TaskPayload => FunctionKind::App,
             _ => FunctionKind::Pickled,
         }
@@ -71,9 +71,10 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::get("/readyz", Endpoint::Readiness).read_only(),
         Route::post("/register_function", Endpoint::RegisterFunction(FunctionKind::Pickled)).body(body),
         Route::post("/execute_function", Endpoint::Execute(FunctionKind::Pickled)).body(body),
-        Route::post("/execute_functions", Endpoint::ExecuteBatch).body(body),
+        Route::post("/execute_functions", Endpoint::ExecuteBatch(FunctionKind::Pickled)).body(body),
         Route::post("/app/register_function", Endpoint::RegisterFunction(FunctionKind::App)).body(body),
         Route::post("/app/execute_function", Endpoint::Execute(FunctionKind::App)).body(body),
+        Route::post("/app/execute_functions", Endpoint::ExecuteBatch(FunctionKind::App)).body(body),
         // Schedules contain arguments, so a read-only token cannot read them.
         Route::get("/app/schedules/{app}", Endpoint::Schedules).read_only().for_readers(false),
         schedule(Method::Get).read_only().for_readers(false),

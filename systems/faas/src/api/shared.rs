@@ -145,7 +145,7 @@ impl SharedApi {
             Endpoint::RegisterFunction(_) => {
                 change(changes::register(request, &self.config, &mut self.ids, now)?)
             }
-            Endpoint::Execute(_) | Endpoint::ExecuteBatch => {
+            Endpoint::Execute(_) | Endpoint::ExecuteBatch(_) => {
                 self.store.redis().check_eviction().map_err(|why| refusal(507, why))?;
                 let submission = changes::submit(request, &self.config, &mut self.ids)?;
                 self.store.expect_work();

@@ -44,7 +44,7 @@ impl Part {
 
     /// Whether the calls belong to an application. A submission never mixes the kinds of functions.
     pub(crate) fn is_for_app(&self) -> bool {
-        self.calls().any(|call| FunctionKind::of(call.function) == FunctionKind::App)
+        self.calls().next().is_some_and(|call| FunctionKind::of(call.function) == FunctionKind::App)
     }
 
     /// Whether the part can be accepted without waiting for a message from another core.
@@ -72,6 +72,16 @@ struct StagedPart {
 impl Staged {
     pub(super) fn calls(&self) -> impl Iterator<Item = &Call> {
         self.parts.values().flat_map(|staged| staged.part.calls())
+    }
+
+    /// Returns an ID that `part` shares with a staged call of the other kind of function. If both were accepted, a sandboxed task could
+    /// become the input of a later call in an application's batch.
+    pub(crate) fn id_of_other_kind(&self, part: &Part) -> Option<Uuid> {
+        let others = self.parts.values().filter(|staged| staged.part.is_for_app() != part.is_for_app());
+        let mut ids = others.flat_map(|staged| &staged.part.calls).map(|call| call.id).peekable();
+        ids.peek()?;
+        let own: BTreeSet<Uuid> = part.calls.iter().map(|call| call.id).collect();
+        ids.find(|id| own.contains(id))
     }
 
     /// Records the reply of a core that has checked the inputs that it owns. `absent` lists the inputs that do not exist.

@@ -348,9 +348,7 @@ class App:
         known = self._function_ids.get(registration)
         call["function_id"] = known or self._register(registration)
         if data:
-            seconds = self._outage_timeout
-            with self._connections.borrow() as connection:
-                upload([data.sha256], {data.sha256: data}, connection, away_max=seconds, room_max=seconds)
+            self._upload(data)
         status, answer = self._execute(call)
         if known and b"there is no function" in answer:  # The service has evicted it. The status is configurable.
             call["function_id"] = self._register(registration)
@@ -358,6 +356,11 @@ class App:
         if status // 100 != 2 or call["task_id"].encode() not in answer:
             raise ServiceError(f"the service refuses the task: {sentence(status, answer)}")
         self._next_ids.on_response(answer)
+
+    def _upload(self, data: Data) -> None:
+        seconds = self._outage_timeout
+        with self._connections.borrow() as connection:
+            upload([data.sha256], {data.sha256: data}, connection, away_max=seconds, room_max=seconds)
 
     def _execute(self, call: dict[str, Any]) -> tuple[int, bytes]:
         try:

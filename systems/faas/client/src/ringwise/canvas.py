@@ -1,7 +1,7 @@
 """Signatures, chains, groups and chords, with the names of `celery.canvas`.
 
 A workflow is submitted at once, as a pipeline: each task lists its predecessors as inputs, and the service starts it
-when they have succeeded. All calls are checked and pickled before the first is submitted.
+when they have succeeded. All calls are checked and pickled before the first is submitted. See app_batches.py.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Dict, NoReturn  # noqa: UP035 (Python 3.8 cannot subscript `dict`)
 
-from . import app_current
+from . import app_batches, app_current
 from .app_group_result import GroupResult
 from .app_payload import Input
 from .celery_options import arguments_of, refuse_attribute, refuse_option
@@ -146,8 +146,7 @@ class Signature(Dict[str, Any]):  # noqa: UP006
             return self._task.apply_async(self.args, self.kwargs, **self.options)  # A base class may override it.
         plan = _Plan(is_eager)
         result = self._add_to(plan, [])
-        for call in plan.calls:
-            call.submit()
+        app_batches.submit(plan.calls)
         return result
 
     def _arguments(self, leading: Sequence[Any]) -> tuple[Any, ...]:

@@ -1,6 +1,6 @@
 //! The requests that change the shared store. Each request becomes one `Operation` on the store, and the reply determines the response.
 
-use crate::api::execute::{BATCH_PREFIX, check_key, key_scope};
+use crate::api::execute::{batch_prefix, check_key, key_scope};
 use crate::api::routes::Endpoint;
 use crate::api::submissions::digest_of_ids;
 use crate::api::task_requests::CANCEL_MAX;
@@ -67,8 +67,8 @@ pub(super) fn submit(
     config: &Config,
     ids: &mut Rng,
 ) -> Result<(Operation, Change), Response> {
-    let (calls, wait_ms, key_prefix) = if request.to == Endpoint::ExecuteBatch {
-        (requests::batch(&request.body, config)?, None, BATCH_PREFIX.to_vec())
+    let (calls, wait_ms, key_prefix) = if let Endpoint::ExecuteBatch(kind) = request.to {
+        (requests::batch(&request.body, kind, config)?, None, batch_prefix(kind).to_vec())
     } else {
         let single = requests::call(request, config)?;
         let scope = key_scope(&single).text().to_vec();

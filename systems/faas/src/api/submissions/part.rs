@@ -47,7 +47,7 @@ impl Api {
             taken = taken.or(store.functions.are_different(task.call.function, call.function).then_some(*id));
             false
         });
-        if let Some(id) = taken {
+        if let Some(id) = taken.or_else(|| store.staged.id_of_other_kind(part)) {
             return Err(Refusal::Other(id_of_other_task(id)));
         }
         self.check_calls(part, store).or_else(|_| {
