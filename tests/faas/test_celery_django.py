@@ -1,6 +1,7 @@
 """A Django project with Celery's settings, django-celery-results and django-celery-beat behaves on faas as on Celery."""
 
 import pytest
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from faas.celery_site import RUN_SECONDS_MAX, Project
@@ -45,6 +46,16 @@ def run(project, code):
     return project.run("-c", f"{prelude}\n{code}")
 
 
+def add_row(project, name):
+    interval = "IntervalSchedule.objects.create(every=1, period='seconds')"
+    call = "task='backoffice.tasks.echo', args='[1]'"
+    run(project, f"PeriodicTask.objects.create(name={name!r}, interval={interval}, {call})")
+
+
+def run_counts(project):
+    return run(project, "print(json.dumps(dict(PeriodicTask.objects.values_list('name', 'total_run_count'))))")
+
+
 def test_a_row_pauses_or_yields_to_the_schedule_with_its_name(project):
     run(
         project,
@@ -63,7 +74,8 @@ for name in ("in the code", "moved", "own"):
         return service.get("/app/schedules/backoffice/in%20the%20code").json().get("enabled")
 
     until(lambda: is_enabled() is False, "the row to pause the schedule")
-    until(lambda: run(project, "print(PeriodicTask.objects.exclude(description='').count())"), "the row's mark")
+    paused = "print(PeriodicTask.objects.filter(description__contains='paused').count())"
+    until(lambda: run(project, paused), "the row's mark")
     worker.terminate()
     worker.wait(RUN_SECONDS_MAX)
     run(project, "PeriodicTask.objects.update(enabled=True)")
@@ -72,6 +84,29 @@ for name in ("in the code", "moved", "own"):
     until(lambda: len(service.get("/tasks").json()["tasks"]) >= 3, "the third row to run")
     code = "print(json.dumps([row.name for row in PeriodicTask.objects.filter(total_run_count__gt=0)]))"
     assert run(project, code) == ["own"]
+
+
+def test_a_worker_that_could_not_submit_the_rows_refuses_to_start(project):
+    site, variables = project.site, dict(project.variables)
+    for changes, advice in [
+        ({"RINGWISE_TOKEN": ""}, "set RINGWISE_URL and RINGWISE_TOKEN"),
+        ({"RINGWISE_URL": ""}, "set RINGWISE_URL and RINGWISE_TOKEN"),
+        ({"RINGWISE_TOKEN": "the-token-of-another-service"}, "refuses the request"),
+    ]:
+        site.variables = variables | changes
+        worker = site.spawn_worker("--app", "backoffice", "--python", project.python)
+        assert worker.wait(WAIT_SECONDS_MAX) != 0
+        assert "django-celery-beat" in worker.logged() and advice in worker.logged()
+
+
+def test_rows_run_after_an_outage_at_the_start_of_the_worker(project):
+    add_row(project, "own")
+    service = project.site.service
+    service.kill()
+    worker = project.site.spawn_worker("--app", "backoffice", "--python", project.python)
+    until(lambda: "'own' cannot be submitted" in worker.logged(), "the worker to follow the table")
+    service.start()
+    until(lambda: run_counts(project)["own"], "the row to run")
 
 
 def test_the_package_celery_shares_the_tasks_and_refuses_its_own(project):

@@ -18,7 +18,8 @@ CLIENT_VERSION_MIN = (0, 1, 6)
 def load(target: str, log_level: str | None) -> tuple[Any, dict[str, Any]]:
     """Returns the `ringwise.App` at MODULE or MODULE:NAME with all of its tasks, and its settings for the worker.
 
-    With a `log_level`, it also starts the application, which then expects its processes to be forked.
+    With a `log_level`, it also starts the application, which then expects its processes to be forked. Without one,
+    the application checks whether it could start.
     """
     # The module may import models, or it may be the one that chooses Django's settings.
     has_django = set_up_django()
@@ -32,6 +33,8 @@ def load(target: str, log_level: str | None) -> tuple[Any, dict[str, Any]]:
     settings = notify(app, "load") or {}
     if log_level:
         notify(app, "start", log_level)
+    else:
+        notify(app, "check")
     if has_django:
         close_django_connections()
         app.task_contexts.insert(0, FreshDjangoConnections().around_task)

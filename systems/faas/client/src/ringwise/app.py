@@ -96,8 +96,9 @@ class App:
         self._sent_names: set[str] = set()
         self._results: DjangoResults | None = None
         self._eager = EagerWorker()
-        service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
-        self._connections = Connections(service)
+        url, token = url or os.environ.get("RINGWISE_URL"), token or os.environ.get("RINGWISE_TOKEN")
+        self._has_url_and_token = bool(url and token)
+        self._connections = Connections(Service(url or URL, token))
         self._next_ids = NextIds()
         self._outage_timeout = outage_timeout
         self.control = Control(self.name, self._connections, outage_timeout)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from .app_payload import as_json
 from .app_settings import imported
-from .errors import NotFoundError
+from .errors import ImproperlyConfigured, NotFoundError, ServiceError, TlsError, TokenError
 
 if TYPE_CHECKING:
     from .app import App
@@ -69,6 +69,19 @@ def _is_call(row: Any, entry: PeriodicTask) -> bool:
     if not row.name.startswith(f"{entry.task}("):
         return False
     return bool([json.loads(row.args), json.loads(row.kwargs)] == as_json([entry.args, entry.kwargs]))
+
+
+def check_access(app: App) -> None:
+    """Raises ImproperlyConfigured if the rows could not be submitted. An outage of the service is no such reason."""
+    advice = "to submit the rows of django-celery-beat, set RINGWISE_URL and RINGWISE_TOKEN for the worker"
+    if not app._has_url_and_token:  # A wrong default address would look like an outage.
+        raise ImproperlyConfigured(advice)
+    try:
+        app.schedules.get("any")
+    except (TlsError, TokenError) as error:
+        raise ImproperlyConfigured(f"the rows of django-celery-beat cannot be submitted: {error}") from None
+    except ServiceError as error:
+        logging.getLogger(_LOG).warning("The rows of django-celery-beat cannot be submitted yet: %s", error)
 
 
 def start(app: App) -> None:

@@ -55,6 +55,11 @@ class Worker:
         limits = {"concurrency": conf.worker_concurrency, "max_tasks_per_child": conf.worker_max_tasks_per_child}
         return {"queues": worker_queues(conf), **{name: int(value) for name, value in limits.items() if value}}
 
+    def check(self) -> None:
+        """Runs once, after `load`. An exception keeps the worker from starting."""
+        if self._has_table_of_schedules():
+            app_django_schedules.check_access(self.app)
+
     def start(self, log_level: str) -> None:
         """Runs before the first process is forked."""
         conf = self.app.conf
@@ -62,11 +67,7 @@ class Worker:
         signals.worker_init.send(self)
         self._set_up_logging(getattr(logging, log_level))
         signals.celeryd_after_setup.send(self.hostname, instance=self, conf=conf)
-        # Celery's users often choose this scheduler on the command line, so the installed app is enough.
-        is_installed = "django_celery_beat" in getattr(django_settings(), "INSTALLED_APPS", ())
-        if conf.beat_scheduler in DJANGO_SCHEDULERS or (
-            is_installed and self.app._is_celery and not conf.beat_scheduler
-        ):
+        if self._has_table_of_schedules():
             app_django_schedules.start(self.app)
         signals.worker_ready.send(self)
 
@@ -90,6 +91,12 @@ class Worker:
 
     def end(self) -> None:
         signals.worker_shutdown.send(self)
+
+    def _has_table_of_schedules(self) -> bool:
+        if scheduler := self.app.conf.beat_scheduler:
+            return scheduler in DJANGO_SCHEDULERS
+        # Celery's users often choose this scheduler on the command line, so the installed app is enough.
+        return self.app._is_celery and "django_celery_beat" in getattr(django_settings(), "INSTALLED_APPS", ())
 
     def _set_up_logging(self, level: int) -> None:
         """Sends the records that no handler of the application takes to the worker's log."""
