@@ -4,7 +4,7 @@ import pytest
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from faas.celery_site import RUN_SECONDS_MAX, Project
+from faas.celery_site import RUN_SECONDS_MAX, Project, stop
 
 pytestmark = pytest.mark.timeout(RUN_SECONDS_MAX)
 
@@ -107,6 +107,27 @@ def test_rows_run_after_an_outage_at_the_start_of_the_worker(project):
     until(lambda: "'own' cannot be submitted" in worker.logged(), "the worker to follow the table")
     service.start()
     until(lambda: run_counts(project)["own"], "the row to run")
+
+
+def test_the_row_of_a_schedule_that_is_removed_from_the_code_does_not_run(project):
+    add_row(project, "in the code")
+    add_row(project, "own")
+
+    def wait_for_runs():
+        before = run_counts(project)["own"]
+        until(lambda: run_counts(project)["own"] >= before + 2, "the other row to run")
+
+    worker = project.start_worker()
+    wait_for_runs()
+    stop(worker)
+    with (project.folder / "backoffice/settings.py").open("a") as file:
+        print("CELERY_BEAT_SCHEDULE = {}", file=file)
+    worker = project.start_worker()
+    wait_for_runs()
+    assert run_counts(project)["in the code"] == 0
+    assert worker.logged().count("'in the code' does not run") == 1
+    run(project, "PeriodicTask.objects.update(description='')")
+    until(lambda: run_counts(project)["in the code"], "the row to run without its mark")
 
 
 def test_the_package_celery_shares_the_tasks_and_refuses_its_own(project):

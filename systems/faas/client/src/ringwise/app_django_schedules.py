@@ -4,6 +4,7 @@ The table stays the only copy of these schedules, and that package decides when 
 same task ID from a row's state, and update the row only after the submission, so an occurrence runs exactly once.
 
 Celery has also copied the schedules of the code into the table. The service runs those, so their rows only pause them.
+Such a row gets a mark in its description, which keeps it from running once its schedule has left the code.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ WORKER_PIPES = 502, 504
 _LOG = "ringwise.periodic"
 # The end of the description of a row that has paused its schedule. It lets a later worker resume the schedule.
 _PAUSED = " (paused in faas)"
+# The start of the description of a row that is, or has been, a copy of a schedule in the code.
+_COPY = "(copied from the code)"
 
 
 class _Copies:
@@ -41,12 +44,15 @@ class _Copies:
     def __init__(self, app: App) -> None:
         self.app, self.entries = app, app.periodic_tasks
         self.seen: dict[str, tuple[bool, object]] = {}  # The fields `enabled` and `date_changed` of each row.
+        self.reported: set[str] = set()
 
     def original(self, row: Any) -> PeriodicTask | None:
         return self.entries.get(row.name) or next((each for each in self.entries.values() if _is_call(row, each)), None)
 
     def follow(self, row: Any, entry: PeriodicTask) -> float:
         """Pauses or resumes the schedule if the row has changed. Returns the seconds until the next check."""
+        if _COPY not in row.description:
+            _describe(row, f"{_COPY} {row.description}")
         was_enabled, changed_at = self.seen.get(row.name, (True, row.date_changed))
         has_paused = row.description.endswith(_PAUSED)
         # A form that was opened before the pause removes the mark when it enables the row.
@@ -55,13 +61,25 @@ class _Copies:
                 self.app.schedules.update(entry.name, enabled=None if row.enabled else False)
             except NotFoundError:  # The worker has yet to store the schedule.
                 return POLL_SECONDS_MIN
-            description = row.description.removesuffix(_PAUSED) + ("" if row.enabled else _PAUSED)
-            type(row).objects.filter(pk=row.pk).update(description=description)
+            _describe(row, row.description.removesuffix(_PAUSED) + ("" if row.enabled else _PAUSED))
         elif row.enabled == was_enabled and row.date_changed != changed_at:
             advice = f"edit it with `faas schedules set {self.app.name} {entry.name!r}`"
             logging.getLogger(_LOG).error("The row %r can only pause a schedule of the code: %s", row.name, advice)
         self.seen[row.name] = row.enabled, row.date_changed
         return POLL_SECONDS_MAX
+
+    def report_leftover(self, row: Any) -> None:
+        """Logs once that the schedule of a copy is no longer in the code."""
+        if row.name not in self.reported:
+            self.reported.add(row.name)
+            advice = f"delete the row, or remove {_COPY!r} from its description to run it"
+            logging.getLogger(_LOG).warning("The row %r does not run, as the code lacks it: %s", row.name, advice)
+
+
+def _describe(row: Any, description: str) -> None:
+    """Unlike `save`, this leaves the other fields as they are, including `date_changed`."""
+    type(row).objects.filter(pk=row.pk).update(description=description)
+    row.description = description
 
 
 def _is_call(row: Any, entry: PeriodicTask) -> bool:
@@ -105,6 +123,8 @@ def start(app: App) -> None:
                 for row in imported("django_celery_beat.models:PeriodicTask").objects.filter(wanted):
                     if entry := copies.original(row):
                         seconds = min(seconds, copies.follow(row, entry))
+                    elif row.enabled and _COPY in row.description:
+                        copies.report_leftover(row)
                     elif row.enabled:
                         seconds = min(seconds, _submit_if_due(app, celery, row))
             except Exception:
