@@ -182,6 +182,22 @@ def test_invalid_schedule_is_refused_and_changes_nothing(stores, tmp_path):
     assert site.schedules.all() == [before]
 
 
+def test_cron_expression_needs_a_zone_unless_the_schedule_has_one(stores, tmp_path):
+    site = Site(tmp_path, stores.new_durable())
+
+    def send(method, **fields):
+        url = f"{site.service.base}/app/schedules/clockwork/report"
+        response = site.service.http.request(method, url, json=fields, timeout=WAIT_SECONDS_MAX)
+        return response.json()["timezone"] if response.ok else response.json()["detail"]
+
+    assert "needs a timezone" in send("PUT", task=TICK, schedule="0 3 * * *")
+    assert send("PUT", task=TICK, schedule=60) == "UTC"
+    assert "needs a timezone" in send("PATCH", schedule="0 3 * * *")
+    assert send("PATCH", schedule="0 3 * * *", timezone="Asia/Tokyo") == "Asia/Tokyo"
+    assert send("PATCH", schedule="0 4 * * *") == "Asia/Tokyo"
+    assert "needs a timezone" in send("PATCH", timezone=None)
+
+
 def test_schedules_need_a_full_token(tmp_path):
     (tmp_path / "readers").touch(0o600)
     (tmp_path / "readers").write_text("the-token-of-a-reader")
@@ -217,6 +233,7 @@ def test_command_line_lists_and_edits_schedules(tmp_path):
     for words, message in [
         (["delete", "weekly"], "in the application's code"),
         (["pause", "often"], "has no schedule"),
+        (["set", "nightly", "--task", TICK, "--cron", "0 3 * * *"], "needs a timezone"),
         (["set", "weekly", "--cron", "0 24 * * *"], "not a valid hour"),
     ]:
         assert faas(*words).startswith("2 ")

@@ -112,6 +112,11 @@ impl Definition {
         Self::deserialize(fields).map_err(|error| error.to_string())
     }
 
+    /// Whether the schedule is a cron expression without a time zone.
+    fn lacks_timezone(&self) -> bool {
+        self.timezone.is_none() && self.schedule.as_ref().is_some_and(Value::is_string)
+    }
+
     pub(crate) fn timing(&self) -> Timing {
         let millis = |seconds: f64| (seconds * 1000.0).round() as u64;
         Timing {

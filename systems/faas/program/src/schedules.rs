@@ -82,7 +82,7 @@ pub(super) struct Fields {
     /// Run at this interval, such as 90s or 2h
     #[arg(long, value_name = "DURATION", conflicts_with = "cron", value_parser = cli::options::values::span)]
     every: Option<Duration>,
-    /// Time zone of the cron expression [default: UTC]
+    /// Time zone of the cron expression, such as Europe/Berlin. --cron needs it unless the schedule already has one
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
     /// Arguments of the task, as a JSON list

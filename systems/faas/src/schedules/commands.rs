@@ -9,6 +9,8 @@ use crate::uuid::Uuid;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+const NEEDS_TIMEZONE: &str = "a cron expression needs a timezone, such as Europe/Berlin or UTC, because the service does not know that of the application";
+
 /// A request about the schedules of one application.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Command {
@@ -182,6 +184,11 @@ impl Command {
         let invalid = |why: String| refusal(422, &format!("the schedule is invalid: {why}"));
         let definition = new.definition().map_err(invalid)?;
         definition.timing().parse().and(new.edited_arguments(new.declared.as_ref())).map_err(invalid)?;
+        // Only the workers know the application's zone. A stored schedule without a zone can still be paused.
+        let sets_times = fields.contains_key("schedule") || fields.contains_key("timezone");
+        if sets_times && definition.lacks_timezone() {
+            return Err(invalid(NEEDS_TIMEZONE.into()));
+        }
         let registration = json!({ "app": self.app, "name": definition.task, "queue": definition.queue });
         validation::app_function(registration.to_string().as_bytes())?;
         let call = json!({ "function_id": Uuid(0).to_string(), "payload": "", "priority": definition.priority, "expires_s": definition.expire_seconds });
