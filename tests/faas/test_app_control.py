@@ -117,7 +117,7 @@ waiting.get()
 
 
 def test_a_revocation_outlives_the_service_and_the_worker(stores, tmp_path):
-    site = OnFaas(tmp_path, stores.new_durable())
+    site = OnFaas(tmp_path, stores.new_durable(), "--heartbeat-timeout", "10s")
     worker = site.worker()
     site.hold("first")
     [task] = site.service.get("/tasks").json()["tasks"]

@@ -129,6 +129,23 @@ def test_a_task_waits_for_its_disconnected_worker_unless_that_has_died(stores, t
         site.wait_for("end-export")
 
 
+def test_a_restarted_service_waits_the_heartbeat_timeout_for_a_disconnected_worker(tmp_path):
+    site = OnFaas(tmp_path, f"log:{tmp_path}/log", "--heartbeat-timeout", "10m")
+    with Relay(site.service.dispatch) as relay:
+        site.spawn_worker("--app", "mailer", address=relay.url, TMPDIR=str(tmp_path))
+        hold = site.hold("export")
+        with relay.outage():
+            site.service.kill()
+            site.service.start()
+            site.worker(slots=2)
+            # This delay exceeds `RESUME_GRACE`, and the idle worker would take a requeued task first.
+            site.run("note.apply_async(['later'], countdown=7).get()")
+            assert site.notes() == ["start-export", "later"]
+        hold.unlink()
+        site.wait_for("end-export")
+        assert site.notes().count("start-export") == 1
+
+
 def test_a_worker_that_does_not_return_loses_its_task(stores, tmp_path):
     site = OnFaas(tmp_path, stores.new_durable(), "--heartbeat-timeout", "3s")
     with Relay(site.service.dispatch) as relay:

@@ -182,7 +182,7 @@ impl Store {
         self.reservations.on_recovered(&mut self.tasks);
         self.tasks.start(cx.clocks());
         if matches!(self.config.workers, Workers::External(_)) {
-            self.tasks.await_workers(cx.clocks());
+            self.tasks.await_workers(self.config.limits.heartbeat_timeout, cx.clocks());
         }
         if self.functions.len() > 0 {
             self.worker_kinds.on_restart(cx.now());

@@ -9,7 +9,7 @@ use core::time::Duration;
 use machine::{Instant, Now};
 use state::queue::State;
 
-/// How long a task waits for its worker to reconnect. This must exceed the time between a worker's attempts to connect,
+/// The shortest time that a task waits for its worker to reconnect. This must exceed the time between a worker's attempts to connect,
 /// which is normally one second but can reach four seconds if an address does not respond.
 pub(crate) const RESUME_GRACE: Duration = Duration::from_secs(5);
 
@@ -39,7 +39,7 @@ impl Tasks {
         self.prefetched.remove(&attempt.task);
         if holder == LeaseHolder::Absent {
             self.absent.insert(attempt.task);
-            self.absent_until = now.at + RESUME_GRACE;
+            self.absent_until = self.absent_until.max(now.at + RESUME_GRACE);
         } else {
             self.absent.remove(&attempt.task);
         }
@@ -56,12 +56,14 @@ impl Tasks {
         self.queue.give_back(item, number, holder).then_some((number, holder))
     }
 
-    /// After recovery, reserves each task that was running, so that its worker can reconnect and resume it.
-    pub(crate) fn await_workers(&mut self, now: Now) {
+    /// After recovery, reserves each task that was running, so that its worker can reconnect and resume it. A worker that is still
+    /// disconnected may be running its tasks, so it gets the whole `heartbeat_timeout`, as it would without the restart.
+    pub(crate) fn await_workers(&mut self, heartbeat_timeout: Duration, now: Now) {
         let sent = self.tasks.iter().filter(|(_, task)| task.last_attempt == LastAttempt::Sent);
         let attempts: Vec<_> =
             sent.map(|(_, task)| Attempt { task: task.id, number: task.attempts }).collect();
         for attempt in attempts {
+            self.absent_until = now.at + heartbeat_timeout;
             self.reassign(attempt, LeaseHolder::Absent, now);
         }
     }

@@ -1,6 +1,6 @@
 //! Attempt numbers across restarts of the service, and the wait for them on a slow or full disk.
 
-use crate::played::{Played, call, function};
+use crate::played::{AFTER_RESERVATION, Played, call, function};
 use crate::scenario::NODE;
 use faas::Limits;
 use faas::Uuid;
@@ -45,7 +45,7 @@ fn run_backlog(seed: u64, stop: fn(&mut Played)) -> Vec<(Uuid, u32)> {
         played.simulation.restart(NODE);
     }
     let worker = played.join(4, &[], &[]);
-    while let Some(attempt) = played.task_within(worker, 6 * SECOND) {
+    while let Some(attempt) = played.task_within(worker, AFTER_RESERVATION) {
         record(attempt);
         played.complete(worker, attempt, b"value");
     }
@@ -120,6 +120,7 @@ fn lone_tasks_do_not_make_a_later_backlog_skip_numbers() {
     submit(&mut played, &vec![body; 50]);
     played.simulation.power_cut(NODE);
     played.simulation.restart(NODE);
+    played.simulation.run_for(AFTER_RESERVATION);
     let worker = played.join(50, &[], &[]);
     let skipped = (0..50).filter(|_| played.task(worker).1 > 1).count();
     assert!(skipped < 40, "{skipped} tasks have skipped a number");

@@ -67,7 +67,7 @@ fn run_scenario(mut scenario: Scenario) -> Result<(u64, sim::Counts), String> {
         scenario.connect();
     }
     scenario.read_clients()?;
-    for _ in 0..400 {
+    for _ in 0..700 {
         scenario.simulation.run_for(Duration::from_millis(100));
         scenario.read_workers()?;
         scenario.report(true);

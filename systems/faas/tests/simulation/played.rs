@@ -15,6 +15,8 @@ use std::time::Duration;
 use wire::Outcome;
 
 pub(crate) const STOPPING_WORKERS_TIMEOUT: Duration = Duration::from_secs(80);
+/// Longer than the default heartbeat timeout, for which a restarted service reserves the tasks that were running.
+pub(crate) const AFTER_RESERVATION: Duration = Duration::from_secs(35);
 const TOKEN: &str = "the-token-of-the-simulation";
 
 pub(crate) struct Played {
@@ -311,7 +313,7 @@ impl Played {
 
     #[track_caller]
     pub(crate) fn task(&mut self, worker: usize) -> (Uuid, u32) {
-        self.task_within(worker, Duration::from_secs(20)).expect("the worker received no task")
+        self.task_within(worker, AFTER_RESERVATION).expect("the worker received no task")
     }
 
     /// Returns the values of the inputs that a worker has received for an attempt.
