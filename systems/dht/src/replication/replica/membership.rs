@@ -21,9 +21,7 @@ impl Replica {
             self.dial_members(cx);
         }
         if ticks.is_multiple_of(RESOLVE_TICKS) {
-            let mut misdirected = self.joining.misdirected_links(&self.raft, &self.links);
-            misdirected.retain(|conn| !self.carries_snapshot(*conn));
-            misdirected.into_iter().for_each(|conn| self.close_link(conn, cx));
+            self.close_misdirected_links(cx);
         }
         match self.joining.advance(&self.raft, &self.links, &self.shards, &mut self.reporter) {
             Ok(true) => {
@@ -39,6 +37,19 @@ impl Replica {
             && self.raft.group.members().voters == [NodeId(self.raft.me())]
         {
             self.raft.group.campaign(cx.now());
+        }
+    }
+
+    /// A misdirected link may be the only one to the node that it has reached. That node is missing once the link has closed, so the
+    /// remaining links are checked again.
+    fn close_misdirected_links(&mut self, cx: &mut impl DhtContext) {
+        while let Some(conn) = self
+            .joining
+            .misdirected_links(&self.raft, &self.links)
+            .into_iter()
+            .find(|conn| !self.carries_snapshot(*conn))
+        {
+            self.close_link(conn, cx);
         }
     }
 

@@ -136,6 +136,33 @@ fn no_write_is_lost_if_a_minority_of_the_disks_hangs_or_is_wiped() {
     coverage.assert_all(&["the disk hangs", "joined the cluster", "stale names", "swapped addresses"]);
 }
 
+/// Both nodes dial their own name too, so they reach each other through the wrong names, until they close those links.
+#[test]
+fn nodes_whose_names_were_swapped_are_separated_only_briefly() {
+    for_clusters(2, sim::Faults { slow_disk: 0, stall: 0, ..delays() }, |cluster| {
+        cluster.uses_names = true;
+        cluster.common_join = HOSTS[..3].to_vec();
+        HOSTS[..3].iter().for_each(|host| cluster.add(*host, true));
+        cluster.settle();
+        for (host, other) in [(HOSTS[0], HOSTS[1]), (HOSTS[1], HOSTS[0])] {
+            cluster.sim.kill(host);
+            let wrong = cluster.sim.ip_address(other);
+            cluster.sim.set_addresses(&format!("node{}", host.0), vec![wrong]);
+        }
+        HOSTS[..2].iter().for_each(|host| cluster.start(*host));
+        cluster.run_for(1000 * MS);
+        HOSTS[..2].iter().for_each(|host| cluster.sim.set_addresses(&format!("node{}", host.0), Vec::new()));
+        let mut separated = Duration::ZERO;
+        for _ in 0..50 {
+            cluster.run_for(100 * MS);
+            if cluster.view(HOSTS[0]).members.iter().any(|member| !member.is_reachable) {
+                separated += 100 * MS;
+            }
+        }
+        assert!(separated < 1000 * MS, "the nodes were separated for {separated:?}");
+    });
+}
+
 #[test]
 fn a_majority_with_slow_disks_elects_a_leader_and_loses_nothing() {
     with_common_command_line(6, |cluster| {

@@ -107,6 +107,10 @@ impl<'c, 'a> Campaign<'c, 'a> {
             self.model_clients.iter_mut().for_each(|client| client.exchange(cluster, 0));
             self.nemesis.repair_due(cluster) && self.model_clients.iter().all(ModelClient::is_idle)
         });
+        // A node of a removed shard may still forward requests whose clients have given up.
+        self.cluster.run_until("the removed nodes have exited", |cluster| {
+            cluster.all_hosts().all(|host| cluster.host(host).is_member || !cluster.sim.is_alive(host))
+        });
         let data = crate::replication::finish(self.cluster, self.clients);
         self.model_clients.iter().for_each(|client| client.check(&data));
     }
