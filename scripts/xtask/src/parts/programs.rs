@@ -10,8 +10,8 @@ use std::process::Stdio;
 use std::sync::OnceLock;
 use xtask::command::{cargo, combined, program, run_with_stdout, suite};
 
-/// Text that identifies a source file with seeded simulation tests.
-const TAKES_SEEDS: &str = "seeds(";
+/// Text that identifies a source file with seeded simulation tests, which have `seeds(…)` or the attribute's `seeds = …`.
+const TAKES_SEEDS: &str = "seeds";
 
 /// The name of the reactor crate. The tests of packages that depend on it start real cores, processes and sockets.
 const REAL: &str = "ringwise-reactor";
