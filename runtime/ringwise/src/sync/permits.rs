@@ -143,6 +143,7 @@ impl<P: Deref<Target = Lock<Permits>>> Drop for Held<P> {
     fn drop(&mut self) {
         let mut permits = self.pool.lock();
         permits.free += self.count;
+        // Only a contended release needs a list of wakers. A task that takes the lock in between sees the queue, and cannot overtake it.
         if !permits.waiting.is_empty() {
             drop(permits);
             serve_waiting(&self.pool);

@@ -5,26 +5,21 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Weak;
 
-/// After a datagram has arrived alone, this many reports are taken to stand for one datagram each. That saves the receive that would fail.
-const CAUTIOUS_REPORTS: u8 = 4;
-
 pub(super) struct Direct {
     socket: Weak<dyn DirectUdp>,
     /// The task may receive this many datagrams before it waits for the next report of the runtime, which applies back-pressure.
     receives_left: usize,
-    cautious_reports: u8,
     /// Whether the next send must follow new options through the runtime.
     pub(super) has_new_options: bool,
 }
 
 impl Direct {
     pub(super) fn new(socket: Weak<dyn DirectUdp>) -> Self {
-        Self { socket, receives_left: 0, cautious_reports: 0, has_new_options: false }
+        Self { socket, receives_left: 0, has_new_options: false }
     }
 
     pub(super) fn on_readable(&mut self) {
-        self.receives_left = if self.cautious_reports > 0 { 1 } else { BATCH_MAX };
-        self.cautious_reports = self.cautious_reports.saturating_sub(1);
+        self.receives_left = BATCH_MAX;
     }
 
     /// Returns `None` if the task must wait for a report.
@@ -32,8 +27,7 @@ impl Direct {
         self.receives_left = self.receives_left.checked_sub(1)?;
         let received = unless_blocked(self.socket.upgrade()?.receive(buffer));
         if received.is_none() {
-            let is_second_attempt = BATCH_MAX - std::mem::take(&mut self.receives_left) == 2;
-            self.cautious_reports = if is_second_attempt { CAUTIOUS_REPORTS } else { 0 };
+            self.receives_left = 0;
         }
         received
     }

@@ -105,6 +105,23 @@ async fn input_that_arrives_during_a_stall_beats_the_timeout() {
     assert_eq!(read.await.unwrap().unwrap(), 1);
 }
 
+async fn datagrams_that_arrive_during_a_stall_beat_the_timeout() {
+    let socket = super::rt::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let peer = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    peer.connect(socket.local_addr().unwrap()).unwrap();
+    peer.send(b"alone").unwrap();
+    socket.recv_from(&mut [0; 8]).await.unwrap();
+    let mut both = pin!(timeout(PERIOD, async {
+        socket.recv_from(&mut [0; 8]).await?;
+        socket.recv_from(&mut [0; 8]).await
+    }));
+    assert!(poll_fn(|cx| Poll::Ready(both.as_mut().poll(cx).is_pending())).await);
+    peer.send(b"stale").unwrap();
+    peer.send(b"new").unwrap();
+    thread::sleep(PERIOD * 2);
+    assert_eq!(both.await.unwrap().unwrap().0, 3);
+}
+
 async fn an_interval_ticks_at_once_and_then_waits() {
     let mut ticks = interval(HOUR);
     assert!(timeout(HOUR / 60, ticks.tick()).await.is_ok());
@@ -145,4 +162,7 @@ probes![
     a_late_interval_catches_up_by_default,
     a_late_interval_can_shift_or_skip
 ];
-real_probes![input_that_arrives_during_a_stall_beats_the_timeout];
+real_probes![
+    input_that_arrives_during_a_stall_beats_the_timeout,
+    datagrams_that_arrive_during_a_stall_beat_the_timeout
+];
