@@ -101,6 +101,8 @@ impl Membership {
                 Ok(())
             });
         }
+        // The task that follows the map checks this too, but it would end the process instead of returning the error.
+        check_standing(&config, &disk.record())?;
         let (reports, reported) = mpsc::channel(REPORTS_MAX);
         let map =
             Replicated::open(disk.prepare(MAP_SET, 0, [CoreId(0)].into(), reports.clone()).await?).await?;

@@ -175,7 +175,10 @@ async fn errors_of_procedures_say_whether_the_call_may_have_run(world: World) {
     first.run(flood).await;
 
     world.partition("node0", "node1").await;
-    assert_eq!([call(1, 0).await, call(1, 0).await], [Err(Error::Unknown), Err(Error::Unavailable)]);
+    assert_eq!(call(1, 0).await, Err(Error::Unknown));
+    // Each core notices the failure of its own link.
+    sleep(LONG).await;
+    assert_eq!(call(1, 0).await, Err(Error::Unavailable));
     world.heal("node0", "node1").await;
     assert_eq!(call(1, 0).await, Ok(1));
 }
@@ -231,7 +234,7 @@ async fn a_set_refuses_other_settings(world: World) {
     Member::start(&world, 0, Config::new("data"), 4).run(check).await;
 }
 
-#[ringwise::simulation(seeds = 1)]
+#[ringwise::simulation(seeds = 4)]
 async fn a_node_refuses_a_directory_that_is_not_its_own(world: World) {
     let [first, _second, third] = start_cluster(&world, 2);
     first.settle().await;
