@@ -13,8 +13,8 @@ CLIENT = [*AUTHORITY.trust_options(), *AUTHORITY.issue("client").client_options(
 SMALL = ["--requests", 200, "--connections", 4, "--keys", 100, "--timeout", "30s", "--json"]
 
 
-def dht():
-    return TlsServer(*AUTHORITY.issue("server").server_options(), *AUTHORITY.client_ca_options())
+def dht(*options):
+    return TlsServer(*AUTHORITY.issue("server").server_options(), *AUTHORITY.client_ca_options(), *options)
 
 
 def loadgen(*words):
@@ -31,7 +31,7 @@ def measure(target, *options):
 
 
 def test_every_kind_of_target_works_over_tls():
-    with dht() as server:
+    with dht("--cluster-enabled", "yes") as server:
         measure(f"rediss://localhost:{server.tls[1]}", "--value-size", "16-100000", "--pipeline", 4)
         measure(f"resp-cluster://{server.keys['tls']}", "--tls")
         measure(f"frame://{server.keys['frame']}", "--tls")

@@ -55,7 +55,7 @@ def test_a_failure_has_masked_output_and_a_success_calls_the_monitor(node):
     node.run("secrets", "set", "WORD", text="correct-horse")
     with receiver() as (monitor, pings):
         job = "command = 'seq 9999; echo $WORD >&2; test -e $HOME/fixed', secrets = 'WORD'"
-        node.apply(f"job.a = {{ {job}, schedule = '{LEAP_DAY}', ping = '{monitor}' }}")
+        node.apply(f"job.a = {{ {job}, schedule = '{LEAP_DAY}', overlap = 'allow', ping = '{monitor}' }}")
         node.run("run", "--wait", "a", status=1)
         failure = next_event(node)
         assert failure["event"] == "failed" and failure["output"].endswith("9998\n9999\n***\n")
