@@ -3,6 +3,7 @@
 use ringwise::cluster::{Cluster, Config, Error, MESSAGE_BYTES_MAX, Replicated, State};
 use ringwise::world::{Node, World};
 use ringwise::{Archived, sleep, spawn, timeout};
+use std::assert_matches;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -278,7 +279,8 @@ async fn wiped_nodes_neither_found_a_cluster_nor_outvote_the_data(world: World) 
     assert!(timeout(LONG, first.add(1, 1)).await.is_err(), "two empty nodes serve");
     third.node.restart().await;
     assert!(timeout(LONG, second.add(1, 1)).await.is_err(), "a minority of the disks serves");
-    assert_eq!(third.add(1, 1).await, Err(Error::Unavailable));
+    // The outcome is unknown if the timeout passes while an attempt is under way.
+    assert_matches!(third.add(1, 1).await, Err(Error::Unavailable | Error::Unknown));
 }
 
 #[ringwise::simulation(seeds = 1)]

@@ -156,7 +156,7 @@ async fn random_faults_restart_the_nodes_but_spare_the_test(world: World) -> io:
         own.update(|count| count + 1);
         echo()
     });
-    for _ in 0..60 {
+    for _ in 0..180 {
         let began = Instant::now();
         sleep(SECOND).await;
         assert!(began.elapsed() < SECOND + Duration::from_millis(100), "the test was paused");

@@ -103,8 +103,9 @@ fn a_simulated_app_must_not_escape_but_its_test_may() {
     assert!(failure(|| run(sim::seeds(1))).contains("ringwise-app-"));
     run(sim::seeds(1).allow_escapes(true));
     sim::seeds(1).run(App::new().listen("localhost:80"), |_: &mut Simulation<AppService>| {
-        fs::remove_file(real_path("app")).unwrap()
+        fs::write(real_path("app"), "pears").unwrap()
     });
+    fs::remove_file(real_path("app")).unwrap();
 }
 
 #[ringwise::test(seeds = 2)]

@@ -149,8 +149,11 @@ fn nodes_whose_names_were_swapped_are_separated_only_briefly() {
             let wrong = cluster.sim.ip_address(other);
             cluster.sim.set_addresses(&format!("node{}", host.0), vec![wrong]);
         }
-        HOSTS[..2].iter().for_each(|host| cluster.start(*host));
-        cluster.run_for(1000 * MS);
+        // Nodes that close their links at the same instant still see each other's link, and then wait for their next check.
+        for host in &HOSTS[..2] {
+            cluster.start(*host);
+            cluster.run_for(450 * MS);
+        }
         HOSTS[..2].iter().for_each(|host| cluster.sim.set_addresses(&format!("node{}", host.0), Vec::new()));
         let mut separated = Duration::ZERO;
         for _ in 0..50 {
